@@ -78,8 +78,18 @@ const CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
 ];
 
 /// Libraries that the registry may use. None does I/O, reads a clock or starts a task.
-const REGISTRY_DEPENDENCIES: &[&str] =
-    &["arcstr", "hashbrown", "roaring", "semver", "serde", "smallvec", "subtle", "thiserror", "xxhash-rust"];
+const REGISTRY_DEPENDENCIES: &[&str] = &[
+    "arcstr",
+    "hashbrown",
+    "roaring",
+    "semver",
+    "serde",
+    "serde_json",
+    "smallvec",
+    "subtle",
+    "thiserror",
+    "xxhash-rust",
+];
 
 /// Libraries that only some crates may use.
 const RESTRICTED_LIBRARIES: &[(&str, &[&str])] = &[

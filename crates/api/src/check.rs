@@ -21,16 +21,16 @@ words! {
     CheckScope { Nobody = "none", #[default] Asked = "asked", All = "all" }
 }
 
-/// The health check that a registration asks for. An empty object asks for the defaults.
+/// The health check that a registration asks for. An empty object asks for the defaults. A failed check gives the
+/// instance the status `error`, and the answer 429 gives it `degraded`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HealthCheck {
     /// Default: `http` if the instance's URL is `http` or `https`, `grpc` if it is `grpc` or `grpcs`, else `tcp`.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     pub check_type: Option<CheckType>,
-    /// An `http` or `https` URL to `GET`. It may have another host or port than the instance's. 2xx is healthy, and 429
-    /// is degraded. Any other response is an error, and so is no response. Excludes `path`, `service` and a `type`
-    /// other than `http`.
+    /// An `http` or `https` URL to `GET`. It may have another host or port than the instance's. Excludes `path`,
+    /// `service` and a `type` other than `http`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
     /// For `http`: the path to `GET`, appended to the instance's URL. Default: `metadata.health_check_endpoint`.
@@ -45,15 +45,15 @@ pub struct HealthCheck {
     /// How long a response may take, 100 to 10,000. Default: 5,000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u32>,
-    /// Healthy results in a row until the instance counts as `healthy`, 1 to 10. Default: 2, or 1 with `url`. Requests
+    /// Healthy results in a row until the instance counts as `healthy`, 1 to 10. Default: 1. Requests
     /// can also name it `healthy_threshold`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passes_needed: Option<u32>,
-    /// Unhealthy results in a row until the instance counts as `degraded` or `error`, 1 to 10. Default: 3, or 1 with
-    /// `url`. Requests can also name it `unhealthy_threshold`.
+    /// Unhealthy results in a row until the instance counts as `degraded` or `error`, 1 to 10. Default: 1.
+    /// Requests can also name it `unhealthy_threshold`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failures_needed: Option<u32>,
-    /// Whether a healthy result renews the lease. With `url`, a degraded one does too. Default: false.
+    /// Whether a healthy or a degraded result renews the lease. Default: false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub renews: Option<bool>,
 }
@@ -178,7 +178,7 @@ pub struct CheckResult {
     /// How many checks in a row had this result.
     pub in_a_row: u32,
     /// The mean of the parts, 0 to 1. If a health endpoint or the gRPC health service responds, its response alone
-    /// decides the result. Otherwise the result is healthy above 0.7.
+    /// decides the result. Otherwise an answer is degraded up to 0.7.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub score: Option<f64>,
     /// The slowest response time.
@@ -236,8 +236,4 @@ pub struct ChecksSetting {
     pub default: bool,
     /// Whether the node that responds runs checks at all (its setting `checks`).
     pub enabled: bool,
-    /// With `none`: how many instances get no traffic, because their named checks do not run.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    pub taken_out: Option<u64>,
 }

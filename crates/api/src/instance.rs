@@ -124,7 +124,8 @@ pub struct Instance {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub machine: Option<String>,
-    /// What renews the lease: `heartbeats` or `checks`. Only when a single instance of this cluster is read.
+    /// What renews the lease: `heartbeats`, `checks`, or `nothing` if the instance lives until it is deregistered. Only
+    /// when a single instance of this cluster is read.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub renewed_by: Option<String>,
@@ -156,11 +157,11 @@ impl Instance {
 }
 
 words! {
-    /// Only `passing` and `warning` allow traffic.
+    /// Only `passing` and `warning` allow traffic, and `unchecked` does while checks are off.
     #[derive(Default)]
     #[non_exhaustive]
     CheckState {
-        /// The check has had no result yet.
+        /// The check has had no result yet, or checks are off.
         #[default]
         Unchecked = "unchecked",
         Passing = "passing",

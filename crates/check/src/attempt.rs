@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use rollcall_api::CheckType;
 use rollcall_limiter::Priority;
-use rollcall_registry::{TenantId, Verdict};
+use rollcall_registry::TenantId;
 use tokio::time::Instant;
 
 use crate::dial::{Dialer, ResolvedTarget};
 use crate::finding::{Failure, Fault, Finding, Obstacle, PartKind};
-use crate::plan::{Plan, Rigor};
+use crate::plan::Plan;
 use crate::{grpc, http, tcp};
 
 /// A timer may be so late on a machine that is only busy.
@@ -41,30 +41,15 @@ async fn run_at(plan: &Plan, resolved: &ResolvedTarget<'_>) -> Result<Finding, O
     if resolved.asks_for_certificate() && finding.is_cut_off() {
         return Err(Obstacle::NeedsCertificate);
     }
-    if plan.rigor != Rigor::Lenient {
-        finding.result = plain_result(&finding);
-    }
     Ok(finding)
 }
 
-/// The time of the answer plays no part.
-fn plain_result(finding: &Finding) -> Verdict {
-    match finding.faults().next() {
-        None => Verdict::Healthy,
-        // The server runs, but has too much to do.
-        Some((PartKind::Endpoint, Fault::HttpCode(429))) => Verdict::Degraded,
-        Some(_) => Verdict::Error,
-    }
-}
-
-/// A strict check that no node can run has failed: a container's name ends with the container.
+/// A required check that no node can run has failed: a container's name ends with the container.
 pub(crate) fn judge_obstacle(plan: &Plan, obstacle: Obstacle) -> Result<Finding, Obstacle> {
-    if plan.rigor != Rigor::Strict {
+    if !plan.is_required {
         return Err(obstacle);
     }
-    let mut finding = Finding::new(&[(PartKind::Connectivity, Err(Fault::Blocked(obstacle.verdict())))], None);
-    finding.result = Verdict::Error;
-    Ok(finding)
+    Ok(Finding::new(&[(PartKind::Connectivity, Err(Fault::Blocked(obstacle.verdict())))], None))
 }
 
 /// Limits a request by the plan's timeout.
@@ -92,21 +77,11 @@ mod tests {
     use std::sync::atomic::{AtomicU8, Ordering};
 
     use rollcall_names::Resolver;
+    use rollcall_registry::Verdict;
 
     use super::*;
     use crate::dial::DialLimits;
     use crate::{Probe, ProbeHeaders};
-
-    #[test]
-    fn plain_check_finds_errors() {
-        let result = |part, outcome| plain_result(&Finding::new(&[(part, outcome)], Some(9_000)));
-        assert_eq!(result(PartKind::Connectivity, Ok(())), Verdict::Healthy);
-        assert_eq!(result(PartKind::Endpoint, Err(Fault::HttpCode(429))), Verdict::Degraded);
-        assert_eq!(result(PartKind::Serving, Err(Fault::HttpCode(429))), Verdict::Error);
-        for fault in [Fault::HttpCode(302), Fault::HttpCode(404), Fault::HttpCode(503), Fault::NotListening] {
-            assert_eq!(result(PartKind::Endpoint, Err(fault)), Verdict::Error, "{fault}");
-        }
-    }
 
     #[tokio::test(start_paused = true)]
     async fn p18_timeout_of_a_frozen_process_says_nothing() {
@@ -119,12 +94,12 @@ mod tests {
     }
 
     #[test]
-    fn p16_strict_check_fails_if_its_name_is_gone() {
+    fn p16_required_check_fails_if_its_name_is_gone() {
         let mut headers = ProbeHeaders::default();
         let strict = Probe::new("tcp://a:1", &mut headers).unwrap().plan(headers).unwrap();
         let result = |plan: &Plan, obstacle| judge_obstacle(plan, obstacle).map(|finding| finding.result);
         assert_eq!(result(&strict, Obstacle::Unresolved), Ok(Verdict::Error));
-        assert_eq!(result(&Plan { rigor: Rigor::Plain, ..strict }, Obstacle::Unresolved), Err(Obstacle::Unresolved));
+        assert_eq!(result(&Plan { is_required: false, ..strict }, Obstacle::Unresolved), Err(Obstacle::Unresolved));
     }
 
     #[tokio::test]

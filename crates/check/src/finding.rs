@@ -122,7 +122,7 @@ pub enum Fault {
     NewUrlUnreachable,
     GrpcStatus(u32),
     NotServing,
-    /// A strict check met this obstacle.
+    /// A required check met this obstacle.
     Blocked(Verdict),
 }
 
@@ -217,15 +217,20 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// `tried` has the one or two parts of the check. `response_ms` is None if there was no answer. A health answer
-    /// decides alone. Without one, the score decides.
+    /// Judges an attempt, by the one rule for all checks. `tried` has its one or two parts. `response_ms` is None if
+    /// there was no answer.
     pub fn new(tried: &[Tried], response_ms: Option<u32>) -> Self {
         let tried = [tried.first().copied(), tried.get(1).copied()];
         let mut finding = Self { result: Verdict::Healthy, response_ms, tried, is_at_remembered_address: false };
-        let health_answer = finding.tried().find(|(part, _)| part.is_health_answer());
-        if !health_answer.map_or(finding.score() > HEALTHY_ABOVE, |(_, outcome)| outcome.is_ok()) {
-            finding.result = Verdict::Degraded;
-        }
+        let has_health_answer = finding.tried().any(|(part, _)| part.is_health_answer());
+        let first_fault = finding.faults().next();
+        finding.result = match first_fault {
+            // The server runs, but has too much to do.
+            Some((PartKind::Endpoint, Fault::HttpCode(429))) => Verdict::Degraded,
+            Some(_) => Verdict::Error,
+            None if has_health_answer || finding.score() > HEALTHY_ABOVE => Verdict::Healthy,
+            None => Verdict::Degraded,
+        };
         finding
     }
 
@@ -344,7 +349,7 @@ mod tests {
     fn score_decides_without_a_health_answer() {
         let bad = Err(Fault::HttpCode(500));
         assert_eq!(score(&[Ok(())], Some(500)), (1.0, Verdict::Healthy));
-        assert_eq!(score(&[bad], Some(3)), (0.5, Verdict::Degraded));
+        assert_eq!(score(&[bad], Some(3)), (0.5, Verdict::Error));
         assert_eq!(score(&[Ok(())], Some(3_199)).1, Verdict::Healthy);
         assert_eq!(score(&[Ok(())], Some(3_200)), (0.7, Verdict::Degraded));
         assert_eq!(speed_score(60_000), 0.0);
@@ -355,8 +360,9 @@ mod tests {
         let bad = Err(Fault::HttpCode(500));
         assert_eq!(score(&[Ok(()), Ok(())], Some(3)), (1.0, Verdict::Healthy));
         assert_eq!(score(&[Ok(()), Ok(())], Some(9_000)), (0.667, Verdict::Healthy), "it is slow, but in time");
-        assert_eq!(score(&[Ok(()), bad], Some(3)), (0.667, Verdict::Degraded));
-        assert_eq!(score(&[bad, bad], None), (0.0, Verdict::Degraded));
+        assert_eq!(score(&[Ok(()), bad], Some(3)), (0.667, Verdict::Error));
+        assert_eq!(score(&[Ok(()), Err(Fault::HttpCode(429))], Some(3)), (0.667, Verdict::Degraded));
+        assert_eq!(score(&[bad, bad], None), (0.0, Verdict::Error));
     }
 
     #[test]

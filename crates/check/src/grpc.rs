@@ -21,7 +21,7 @@ use crate::attempt::{ms, with_timeout};
 use crate::dial::ResolvedTarget;
 use crate::finding::{Failure, Fault, Finding, Obstacle, PartKind, separate_obstacle};
 use crate::http::{AGENT, is_up};
-use crate::plan::{Plan, Rigor, Target};
+use crate::plan::{Plan, Target};
 
 /// An answer has two bytes. Later versions of the protocol may add fields.
 const ANSWER_BYTES_MAX: usize = 1 << 10;
@@ -55,9 +55,8 @@ pub(crate) async fn check(plan: &Plan, resolved: &ResolvedTarget<'_>) -> Result<
         Err(_) => None,
     };
     let parts = [(PartKind::Connectivity, connectivity), (PartKind::Serving, serving)];
-    // Many servers have no health service. That counts as a fault only if the check is strict or names a service.
-    let has_health_answer =
-        plan.rigor == Rigor::Strict || !plan.service.is_empty() || !serving.is_err_and(has_no_health_answer);
+    // Many servers have no health service. That counts as a fault only if the check is required or names a service.
+    let has_health_answer = plan.is_required || !plan.service.is_empty() || !serving.is_err_and(has_no_health_answer);
     Ok(Finding::new(if has_health_answer { &parts } else { &parts[..1] }, answered))
 }
 

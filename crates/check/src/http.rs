@@ -1,9 +1,7 @@
 //! Checks by HTTP. The node sends `GET` for the health endpoint, like Kubernetes' `httpGet` probes. Without an
 //! endpoint, it sends `HEAD` for the URL.
 //!
-//! A plain check has its own URL and sends `GET` or `HEAD` for it. Its answers mean what they mean in Consul.
-//!
-//! The answer of a health endpoint decides. After `HEAD`, any answer shows that the server runs, because many
+//! The answer of a health endpoint decides, as in Consul. After `HEAD`, any answer shows that the server runs, because many
 //! frameworks answer 404, 405 or 501. The node sends no body, and judges only the head of the answer.
 
 use std::convert::Infallible;
@@ -24,7 +22,7 @@ use tokio::time::timeout;
 use crate::attempt::{ms, with_timeout};
 use crate::dial::ResolvedTarget;
 use crate::finding::{Failure, Fault, Finding, Obstacle, PartKind, separate_obstacle};
-use crate::plan::{Plan, Rigor, Target, path_of};
+use crate::plan::{Plan, Target, path_of};
 use crate::probe::ProbeMethod;
 
 /// For the status line and the headers.
@@ -64,9 +62,8 @@ pub(crate) async fn check(plan: &Plan, resolved: &ResolvedTarget<'_>) -> Result<
         let left_ms = plan.timeout_ms.saturating_sub(ms(response_time)).min(plan.interval_ms / 2);
         answer.discard(left_ms).await;
     }
-    let passing = if plan.rigor == Rigor::Lenient { 200..400 } else { 200..300 };
     let health_answer =
-        status.and_then(|status| if passing.contains(&status) { Ok(()) } else { Err(Fault::HttpCode(status)) });
+        status.and_then(|status| if (200..300).contains(&status) { Ok(()) } else { Err(Fault::HttpCode(status)) });
     let response_ms = status.is_ok().then(|| ms(response_time));
     let parts = [(PartKind::Connectivity, status.map(drop)), (PartKind::Endpoint, health_answer)];
     Ok(Finding::new(&parts, response_ms))

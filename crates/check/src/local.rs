@@ -14,7 +14,7 @@ use crate::connector::{Connector, FetchError, RequestError};
 use crate::dial::{DialLimits, Dialer};
 use crate::finding::Obstacle;
 use crate::headers::ProbeHeaders;
-use crate::plan::{Plan, Rigor, TargetError, checked_url, parse, plain_target};
+use crate::plan::{Plan, TargetError, checked_url, parse, plain_target};
 use crate::probe::{INTERVAL_MS_DEFAULT, Probe, take_credentials};
 use crate::verdict::{Streak, Thresholds};
 
@@ -30,14 +30,13 @@ impl LocalProbe {
         Ok(Self(Box::new(plan)))
     }
 
-    /// Unlike at a node, each failure is an error, and HTTP without a path only connects. A file may also have a
+    /// Unlike at a node, the check is required, and HTTP without a path only connects. A file may also have a
     /// password, a check's `url` of any scheme, and a path without its first slash.
     pub fn for_health_check(mut check: HealthCheck, url: &str, endpoint: Option<&str>) -> Result<Self, TargetError> {
         check.path = check.path.as_deref().or(endpoint).map(|path| format!("/{}", path.trim_start_matches('/')));
         let mut checked = parse(checked_url(&check, url).0)?;
         let asks_for_tls = check.url.is_some() && checked.scheme() == "tls";
-        let mut plan =
-            Plan { rigor: Rigor::Strict, ..Plan::for_health_check(check, url, None, INTERVAL_MS_DEFAULT)? };
+        let mut plan = Plan { is_required: true, ..Plan::for_health_check(check, url, None, INTERVAL_MS_DEFAULT)? };
         match (plan.check_type, &plan.endpoint) {
             (CheckType::Http, Some(_)) => take_credentials(&mut checked, &mut plan.options.headers)?,
             (CheckType::Http | CheckType::Tcp, _) => {
@@ -121,7 +120,7 @@ pub struct LocalVerdict {
 
 impl LocalVerdict {
     pub fn new(passes: u32, failures: u32) -> Self {
-        let needed = Thresholds { passes, failures, obstacles: u32::MAX, finds_errors: true };
+        let needed = Thresholds { passes, failures, obstacles: u32::MAX };
         Self { streak: Streak::default(), needed, current: None }
     }
 

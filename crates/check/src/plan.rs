@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use reqwest::Url;
 use rollcall_api::{CheckType, HealthCheck};
-use rollcall_registry::{CheckScope, Instance, MetadataValue, RegistrationView, TenantChecks, Verdict};
+use rollcall_registry::{Check, CheckScope, CheckSource, Instance, MetadataValue, RegistrationView, TenantChecks};
 
 use crate::addresses::{self, Network};
 use crate::headers::{HeaderError, ProbeHeaders};
@@ -27,10 +27,8 @@ pub const TIMEOUT_MS_MAX: u32 = 10_000;
 pub(crate) const TIMEOUT_MS_DEFAULT: u32 = 5_000;
 
 pub const THRESHOLD_MAX: u32 = 10;
-/// A single healthy result may be luck.
-const PASSES_NEEDED: u32 = 2;
-/// As many heartbeats may get lost too.
-const FAILURES_NEEDED: u32 = 3;
+/// An obstacle is no result, so a single one does not replace the last result.
+const OBSTACLES_NEEDED: u32 = 3;
 
 /// A node's configuration for checks.
 #[derive(Clone, Debug)]
@@ -40,24 +38,6 @@ pub struct CheckConfig {
     pub ca: Option<PathBuf>,
 }
 
-/// What the results of a check mean. Each released spelling has its own rules.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rigor {
-    /// A `health_check` of the instance's URL. Each failure is `degraded`.
-    Lenient,
-    /// A `health_check` with its own URL. Answers mean what they mean in Consul.
-    Plain,
-    /// A named check. It is plain, and also fails if it cannot run: the instance must prove its health.
-    Strict,
-}
-
-impl Rigor {
-    /// The result if the instance does not answer.
-    pub fn failure(self) -> Verdict {
-        if self == Self::Lenient { Verdict::Degraded } else { Verdict::Error }
-    }
-}
-
 /// How to check an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
@@ -65,7 +45,8 @@ pub struct Plan {
     pub target: Target,
     /// For `http`: path and query of the health endpoint.
     pub endpoint: Option<Box<str>>,
-    pub rigor: Rigor,
+    /// Whether the instance must prove its health, so that the check fails if it cannot run.
+    pub is_required: bool,
     pub options: Options,
     /// For `grpc`.
     pub service: Box<str>,
@@ -284,14 +265,27 @@ pub fn interval_ms(registration_ms: Option<u32>, tenant_ms: Option<u32>, ttl_ms:
 
 /// The URL of the first check by HTTP that an instance has asked for, as [`Plan::shown_target`] shows it.
 pub fn shown_http_target(instance: &Instance) -> Option<String> {
-    let probes = instance.rare.checks().iter().filter_map(|check| Probe::of(&check.definition, Some(instance)));
-    let named = probes.filter_map(|probe| probe.plan(ProbeHeaders::default()).ok());
-    let mut plans = named.chain(Plan::for_instance(instance, None));
+    let plan = |check| Plan::of(check, Some(instance), None, ProbeHeaders::default());
+    let mut plans = instance.rare.named_checks().iter().filter_map(plan).chain(Plan::for_instance(instance, None));
     plans.find(|plan| plan.check_type == CheckType::Http).map(|plan| plan.shown_target())
 }
 
 impl Plan {
-    /// None if nothing asks for checks of this instance, or if it cannot be checked.
+    /// What the nodes do for a check, in any spelling. None if they cannot run it. That of a machine has no instance.
+    pub fn of(
+        check: &Check,
+        instance: Option<&Instance>,
+        tenant: Option<TenantChecks>,
+        headers: ProbeHeaders,
+    ) -> Option<Self> {
+        match check.definition.source {
+            CheckSource::Registration => Self::for_instance(instance?, tenant),
+            CheckSource::Nodes { .. } => Probe::of(&check.definition, instance)?.plan(headers).ok(),
+            CheckSource::Reports { .. } | CheckSource::Fixed => None,
+        }
+    }
+
+    /// For the unnamed check. None if nothing asks for it, or if the instance cannot be checked.
     pub fn for_instance(instance: &Instance, tenant: Option<TenantChecks>) -> Option<Self> {
         let scope = tenant.map_or(CheckScope::Asked, |tenant| tenant.scope);
         if scope == CheckScope::Nobody {
@@ -332,8 +326,7 @@ impl Plan {
             failures_needed,
             renews,
         } = health_check;
-        let is_plain = own_url.is_some();
-        let endpoint: Option<Box<str>> = if is_plain {
+        let endpoint: Option<Box<str>> = if own_url.is_some() {
             Some(target.path.clone())
         } else {
             let path = path.as_deref().or(endpoint).filter(|_| check_type == CheckType::Http);
@@ -344,17 +337,15 @@ impl Plan {
             check_type,
             target,
             endpoint,
-            rigor: if is_plain { Rigor::Plain } else { Rigor::Lenient },
-            options: Options::default(),
+            is_required: false,
+            options: Options { follows_to_other_ports: true, ..Options::default() },
             service: service.unwrap_or_default().into(),
             interval_ms: interval_ms.unwrap_or(default_interval_ms),
             timeout_ms: timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT),
             needed: Thresholds {
-                passes: passes_needed.unwrap_or(if is_plain { 1 } else { PASSES_NEEDED }),
-                failures: failures_needed.unwrap_or(if is_plain { 1 } else { FAILURES_NEEDED }),
-                // An obstacle is no result, so one of them does not decide either.
-                obstacles: failures_needed.unwrap_or(FAILURES_NEEDED),
-                finds_errors: is_plain,
+                passes: passes_needed.unwrap_or(1),
+                failures: failures_needed.unwrap_or(1),
+                obstacles: failures_needed.unwrap_or(OBSTACLES_NEEDED),
             },
             renews,
         })
@@ -383,16 +374,6 @@ impl Plan {
                  on its machine"
             )
         })
-    }
-
-    /// Whether a check with this result renews the lease.
-    pub fn renews_after(&self, result: Verdict) -> bool {
-        match result {
-            Verdict::Healthy => self.renews,
-            // Here this means that the server answered, and has too much to do. It must not lose its lease for that.
-            Verdict::Degraded => self.renews && self.rigor != Rigor::Lenient,
-            _ => false,
-        }
     }
 }
 
@@ -505,21 +486,14 @@ mod tests {
         // The instance's URL and metadata play no part.
         let check = r#"{"url":"https://B.example:8443/ready?deep=1#x"}"#;
         let own = plan("urn:x", &[(ENDPOINT_KEY, "/m")], Some(check), None).unwrap();
-        assert_eq!((own.check_type, own.rigor, own.target.tls), (CheckType::Http, Rigor::Plain, true));
+        assert_eq!((own.check_type, own.is_required, own.target.tls), (CheckType::Http, false, true));
         assert_eq!((&*own.target.authority, own.endpoint.as_deref()), ("b.example:8443", Some("/ready?deep=1")));
-        let Thresholds { passes, failures, obstacles, finds_errors } = own.needed;
-        assert_eq!((passes, failures, obstacles, finds_errors), (1, 1, 3, true), "one result decides");
+        assert_eq!(own.needed, Thresholds { passes: 1, failures: 1, obstacles: 3 }, "one result decides");
         assert_eq!((own.interval_ms, own.timeout_ms), (10_000, 5_000));
 
         let check = r#"{"url":"http://b","passes_needed":2,"failures_needed":4,"renews":true}"#;
         let own = plan("grpc://a:1", &[], Some(check), None).unwrap();
         assert_eq!((own.needed.passes, own.needed.failures, own.needed.obstacles), (2, 4, 4));
-        let appended = plan("http://a:1", &[], Some(r#"{"path":"/h","renews":true}"#), None).unwrap();
-        for (result, by_plain, by_other) in
-            [(Verdict::Healthy, true, true), (Verdict::Degraded, true, false), (Verdict::Error, false, false)]
-        {
-            assert_eq!((own.renews_after(result), appended.renews_after(result)), (by_plain, by_other), "{result}");
-        }
     }
 
     #[test]

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::headers::ProbeHeaders;
-use crate::plan::{Options, Plan, Rigor, TIMEOUT_MS_DEFAULT, Target, TargetError, append_path, default_type, parse};
+use crate::plan::{Options, Plan, TIMEOUT_MS_DEFAULT, Target, TargetError, append_path, default_type, parse};
 use crate::verdict::Thresholds;
 
 pub(crate) const INTERVAL_MS_DEFAULT: u32 = 10_000;
@@ -47,8 +47,7 @@ impl FromStr for ProbeMethod {
 /// A check without its secrets, which are [`ProbeHeaders`]. The registry stores its JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probe {
-    /// Its scheme is `http`, `https`, `grpc`, `grpcs`, `tcp` or `tls`. A relative check has only a path here. It must stay
-    /// the first member, because the state machine reads it.
+    /// Its scheme is `http`, `https`, `grpc`, `grpcs`, `tcp` or `tls`. A relative check has only a path here.
     pub url: String,
     /// The host to connect to, instead of that of the URL.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -117,17 +116,11 @@ impl Probe {
 
     /// What a stored check does for its instance, or for a machine. None if the nodes do not run it.
     pub fn of(definition: &CheckDefinition, instance: Option<&Instance>) -> Option<Self> {
-        let mut probe = Self::from_json(definition.spec()?)?;
+        let mut probe = Self::from_json(definition.spec()?.json())?;
         // Only Consul's clients name machines, or give a check a name beside its id.
         probe.follows_to_other_ports |=
             definition.name != definition.id || instance.is_none_or(|it| it.rare.machine().is_some());
         probe.at(instance.map_or("", |instance| instance.registration.stored_view().url)).ok()
-    }
-
-    /// Whether a stored check came with a native registration, or has a path. Only those store this member. It parses
-    /// nothing, because indexes ask at each change.
-    pub fn is_of_registration(definition: &CheckDefinition) -> bool {
-        definition.spec().is_some_and(|spec| spec.contains(r#""follows_to_other_ports":true"#))
     }
 
     pub fn is_relative(&self) -> bool {
@@ -179,7 +172,7 @@ impl Probe {
             check_type,
             endpoint: is_http.then(|| target.path.clone()),
             target,
-            rigor: Rigor::Strict,
+            is_required: true,
             options: Options {
                 method: self.method,
                 own_request: None,
@@ -198,7 +191,6 @@ impl Probe {
                 failures: self.failures_needed,
                 // The only obstacle left is the node's own lack of means.
                 obstacles: u32::MAX,
-                finds_errors: true,
             },
             renews: false,
         })
@@ -282,7 +274,6 @@ mod tests {
         assert_eq!(at("/h?x=1", "https://me:pass@[::1]:1/base/?y#z").unwrap(), "https://[::1]:1/base/h?x=1");
         assert_eq!(at("//b/h", "http://a").unwrap(), "http://a//b/h");
         assert_eq!(at("/h", "grpc://a:1"), Err(TargetError::NotHttp));
-        assert!(Probe::relative("/h".to_owned()).unwrap().to_json().starts_with(r#"{"url":"/h""#));
     }
 
     #[test]

@@ -9,8 +9,6 @@ pub struct Thresholds {
     pub failures: u32,
     /// How many checks in a row that could not run.
     pub obstacles: u32,
-    /// Whether these checks can find an error.
-    pub finds_errors: bool,
 }
 
 /// The same result several times in a row.
@@ -60,8 +58,6 @@ impl Streak {
             self.obstacles.or(self.results).filter(|repetition| Some(repetition.verdict) != current)?;
         let is_enough = match verdict {
             Verdict::Healthy => times >= needed.passes,
-            // Old data has an error where a check could not run. One obstacle proves that verdict wrong.
-            _ if verdict.is_obstacle() && current == Some(Verdict::Error) && !needed.finds_errors => true,
             _ if verdict.is_obstacle() => times >= needed.obstacles,
             // The verdict of a server that answers 429 and 500 in turn must not change with each check.
             _ if matches!(current, Some(Verdict::Degraded | Verdict::Error)) => times >= needed.failures,
@@ -77,7 +73,7 @@ mod tests {
     use Verdict::{Degraded, Error, Healthy, NoAddress, NoRoute};
 
     fn thresholds(passes: u32, failures: u32) -> Thresholds {
-        Thresholds { passes, failures, obstacles: failures, finds_errors: false }
+        Thresholds { passes, failures, obstacles: failures }
     }
 
     /// Returns the verdict after each result, starting without one.
@@ -139,18 +135,8 @@ mod tests {
     }
 
     #[test]
-    fn old_error_verdict_ends_with_the_next_obstacle() {
-        let needed = thresholds(2, 3);
-        let mut streak = Streak::default();
-        streak.add(NoAddress);
-        assert_eq!(streak.verdict(Some(Error), needed), Some(NoAddress));
-        assert_eq!(streak.verdict(Some(Degraded), needed), None);
-        assert_eq!(streak.verdict(Some(Error), Thresholds { finds_errors: true, ..needed }), None);
-    }
-
-    #[test]
     fn different_failures_count_together_until_one_is_the_verdict() {
-        let needed = Thresholds { finds_errors: true, ..thresholds(1, 3) };
+        let needed = thresholds(1, 3);
         let results = [Healthy, Error, Degraded, Error, Degraded, Error, Degraded, Degraded, Degraded, Healthy];
         let expected = [Healthy, Healthy, Healthy, Error, Error, Error, Error, Error, Degraded, Healthy].map(Some);
         assert_eq!(verdicts(needed, &results), expected);

@@ -1,7 +1,9 @@
 //! Converts types of the registry to those of the API.
 
 use rollcall_api as api;
-use rollcall_registry::{Order, OrderFilter, Orders, Status, Verdict};
+use rollcall_registry::{
+    CheckState, GivenOrder, OrderAuthor, OrderFilter, OrderKind, OrderScope, Orders, Status, Verdict,
+};
 
 use crate::time::rfc3339;
 
@@ -30,18 +32,28 @@ pub fn to_api_filter(filter: &OrderFilter) -> api::OrderFilter {
     api::build!(api::OrderFilter { host, name, version })
 }
 
-/// There is room for one order for maintenance. An operator's hides those of others.
+/// There is room for the maintenance that applies, and for a drain.
 pub fn to_api_orders(orders: &Orders) -> api::Orders {
-    let order = |order: &Order, by, filter| {
+    let [maintenance, drain] = [OrderKind::Maintenance, OrderKind::Drain].map(|kind| {
+        let GivenOrder { terms, order } = orders.applying(|terms| terms.kind() == kind)?;
+        let by = match (terms.author, &terms.scope) {
+            (OrderAuthor::Operator | OrderAuthor::Unknown, _) => None,
+            (OrderAuthor::Client, OrderScope::Machine) => Some(api::OrderAuthor::Machine),
+            (OrderAuthor::Client, _) => Some(api::OrderAuthor::Client),
+        };
         let (reason, since) = (order.reason.as_deref().map(str::to_owned), rfc3339(order.since));
-        api::build!(api::InstanceOrder { by, filter, reason, since })
-    };
-    let (by, filter) = match orders {
-        Orders { maintenance: Some(_), .. } => (None, None),
-        Orders { filter: Some(given), .. } => (None, Some(to_api_filter(&given.filter))),
-        Orders { client: Some(_), .. } => (Some(api::OrderAuthor::Client), None),
-        _ => (Some(api::OrderAuthor::Machine), None),
-    };
-    let drain = orders.drain.as_ref().map(|it| order(it, None, None));
-    api::build!(api::Orders { maintenance: orders.any_maintenance().map(|it| order(it, by, filter)), drain })
+        Some(api::build!(api::InstanceOrder { by, filter: terms.filter().map(to_api_filter), reason, since }))
+    });
+    api::build!(api::Orders { maintenance, drain })
+}
+
+/// The status tells whether a check without a result counts.
+pub fn to_api_state(state: CheckState) -> api::CheckState {
+    match state {
+        CheckState::Passing => api::CheckState::Passing,
+        CheckState::Warning => api::CheckState::Warning,
+        CheckState::Critical => api::CheckState::Critical,
+        CheckState::Expired => api::CheckState::Expired,
+        _ => api::CheckState::Unchecked,
+    }
 }

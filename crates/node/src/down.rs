@@ -3,8 +3,9 @@
 use std::cmp::Reverse;
 
 use rollcall_api::copy_keys::REASON;
+use rollcall_registry::health::checks::UNNAMED_CHECK;
 use rollcall_registry::{
-    Cause, CheckState, Down, Filter, Instance, ServiceName, SettingChange, Status, Verdict, Viewer, WallTime,
+    Cause, CheckState, Down, Filter, Instance, ServiceName, SettingChange, Status, Viewer, WallTime,
 };
 
 use crate::Address;
@@ -45,13 +46,11 @@ pub(crate) fn reason(instance: &Instance) -> Option<String> {
     if instance.reported_status == instance.known_status() {
         return instance.crash().or_else(|| instance.metadata_text(REASON)).map(quote);
     }
-    let with = |state| instance.rare.health().all_checks().find(|check| check.state == state);
-    let own_fails = instance.rare.observed().is_some_and(|own| own.verdict == Verdict::Error);
-    let named = with(CheckState::Critical).or_else(|| with(CheckState::Expired));
-    let Some(check) = named.or_else(|| with(CheckState::Warning).filter(|_| !own_fails)) else {
-        return instance.rare.observed().map(|_| "its health check fails".to_owned());
-    };
+    // A named check says more than the unnamed one.
+    let with = |state| instance.rare.checks().iter().filter(|it| it.state == state).min_by_key(|it| it.is_unnamed());
+    let check = [CheckState::Critical, CheckState::Expired, CheckState::Warning].into_iter().find_map(with)?;
     Some(match (check.id(), check.state, quote(&check.output)) {
+        (UNNAMED_CHECK, ..) => "its health check fails".to_owned(),
         (id, CheckState::Expired, _) => format!("the check {id} got no report within its TTL"),
         (id, state, output) if output.is_empty() => format!("the check {id} is {state}"),
         (id, state, output) => format!("the check {id} is {state}: {output}"),

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rollcall_registry::{
-    ClientOrder, Command, Filter, FilterOrder, HealthChange, Instance, OrderFilter, OrderKind, Outcome, Refusal,
-    Revision, SettingChange, Status, Subject, TenantId, Viewer, marks, plain_host,
+    ClientOrder, Command, Filter, FilterOrder, HealthChange, Instance, OrderFilter, OrderKind, OrderTerms, Outcome,
+    Refusal, Revision, SettingChange, Status, Subject, TenantId, Viewer, marks, plain_host,
 };
 use rollcall_replica::SubmitError;
 use tokio::time::Instant;
@@ -91,7 +91,7 @@ impl Node {
         if kind == OrderKind::Drain {
             self.wait_for_latest(by).await?;
             let mut found = self.matching(by, filter).await;
-            found.retain(|instance| instance.rare.orders().drain.is_some());
+            found.retain(|instance| instance.rare.orders().get(&OrderTerms::DRAIN).is_some());
             return self.order_each(by, &found, |it| SettingChange::LiftOrder { id: it.key().1, kind }).await;
         }
         let outcome = self.submit_setting(by, SettingChange::LiftFilterOrder(Box::new(filter.clone()))).await?;

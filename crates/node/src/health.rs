@@ -1,10 +1,9 @@
 //! Named checks, and the orders that clients give for their own instances and machines.
 
 use rollcall_registry::health::checks::{SOURCE_CHECK, cut_output};
-use rollcall_registry::query::LIMIT_MAX;
 use rollcall_registry::{
-    Check, CheckState, ClientOrder, Command, Filter, HealthChange, InstanceId, NewCheck, OrderKind, Outcome, Refusal,
-    Revision, SettingChange, SignatureMode, Subject,
+    CheckState, ClientOrder, Command, HealthChange, InstanceId, NewCheck, OrderKind, Outcome, Refusal, Revision,
+    SettingChange, SignatureMode, Subject,
 };
 
 use crate::access::forbidden;
@@ -14,35 +13,14 @@ use crate::node::Node;
 use crate::write::into_refusal;
 
 impl Node {
-    /// The check of a source has rules of its own, so no other check may have its id. No client writes the members of a
-    /// specification.
+    /// The check of a source has rules of its own, so no other check may have its id.
     pub(crate) fn check_reserved_id(command: &Command) -> Result<(), Error> {
         let is_other = |NewCheck { definition, .. }: &NewCheck| {
-            &*definition.id == SOURCE_CHECK && !definition.spec().is_some_and(|spec| spec.contains(r#""source":"#))
+            &*definition.id == SOURCE_CHECK && !definition.spec().is_some_and(|spec| spec.reads_source)
         };
         match command.defined_checks().iter().any(is_other) {
             true => Err(forbidden(format!("the id `{SOURCE_CHECK}` is reserved: give the check another one"))),
             false => Ok(()),
-        }
-    }
-
-    /// How many of the instances that the caller sees get no traffic while the nodes run no checks.
-    pub fn count_in_need_of_checks(&self, by: &Caller) -> u64 {
-        let needs_nodes = |check: &Check| check.definition.spec().is_some() && check.id() != SOURCE_CHECK;
-        let (mut count, mut after) = (0, None);
-        // In pages, so that writes need not wait.
-        loop {
-            let search = by.search(Filter::default()).page(after, LIMIT_MAX);
-            let page = self
-                .read(by, |view| view.page(&search, None))
-                .expect("only an earlier revision can be forgotten")
-                .page;
-            count +=
-                page.found.iter().filter(|it| it.instance.rare.health().all_checks().any(needs_nodes)).count() as u64;
-            after = page.next;
-            if after.is_none() {
-                return count;
-            }
         }
     }
 
@@ -52,8 +30,11 @@ impl Node {
         &self,
         by: &Caller,
         subject: Subject,
-        change: HealthChange,
+        mut change: HealthChange,
     ) -> Result<Revision, Error> {
+        if let HealthChange::PutCheck(check) = &mut change {
+            self.switch_off_if_needed(by, std::slice::from_mut(check));
+        }
         if matches!(&subject, Subject::Instance(id) if self.is_hidden(by, id)) {
             return Err(Error::Refused(Refusal::NotRegistered));
         }
@@ -86,7 +67,7 @@ impl Node {
     pub async fn set_own_order(&self, by: &Caller, id: &InstanceId, order: ClientOrder) -> Result<Revision, Error> {
         let lifts = order.maintenance.is_none() && by.is_operator();
         let revision = self.change_health(by, Subject::Instance(id.clone()), HealthChange::Order(order)).await?;
-        if lifts && self.read(by, |view| view.orders_for(id).by_operator) {
+        if lifts && self.read(by, |view| view.orders_for(id).has_operator_maintenance()) {
             let lift = SettingChange::LiftOrder { id: id.clone(), kind: OrderKind::Maintenance };
             return Ok(self.set(by, lift).await?.revision);
         }

@@ -242,7 +242,7 @@ impl Node {
         let (webhook_client, alert_counters) = (webhook_client.clone(), counters.alerts.clone());
         let member_lists = self.clone().publish_members(replica.clone());
         // Of one type, because tokio generates the code of a task for each type of future.
-        let background_tasks: [BoxFuture<'static, ()>; 11] = [
+        let background_tasks: [BoxFuture<'static, ()>; 10] = [
             Box::pin(ending.clone().run_until_cancelled_owned(hangs::log(replica.clone())).map(drop)),
             Box::pin(ending.clone().run_until_cancelled_owned(member_lists).map(drop)),
             Box::pin(self.clone().keep_key_sets(replica.clone())),
@@ -259,7 +259,6 @@ impl Node {
                 draining.clone(),
             )),
             Box::pin(access::run_token_tasks(token_tasks, ending.clone())),
-            Box::pin(checker.clone().guard_leases(ending.clone())),
             Box::pin(checker.run(draining.clone())),
         ];
         let embeddings = self.0.embeddings.clone().map(|embeddings| embeddings.run(draining.clone()).boxed());

@@ -216,9 +216,7 @@ impl Node {
             | Command::EndOutage
             | Command::AdoptCheckRules
             | Command::Unanswered { .. }
-            | Command::StoreKeys(_)
-            | Command::Observe { .. }
-            | Command::ForgetObserved { .. } => Ok(()),
+            | Command::StoreKeys(_) => Ok(()),
         }
     }
 

@@ -176,8 +176,9 @@ impl Node {
         &self,
         by: &Caller,
         new: NewRegistration,
-        checks: RegisteredChecks,
+        mut checks: RegisteredChecks,
     ) -> Result<Registered, Error> {
+        self.switch_off_if_needed(by, &mut checks.checks);
         self.submit_registration(by, new, Some(Box::new(checks))).await
     }
 
@@ -187,10 +188,10 @@ impl Node {
         assert_eq!(known.id(), registration.id(), "the rights are those for `known`");
         refuse_secret(&registration)?;
         let (rare, mode) = (&known.rare, self.config().signatures);
-        let (machine, lifetime) = (rare.machine().map(Into::into), rare.lifetime());
+        let (machine, lifetime) = (rare.machine().map(Into::into), rare.health().lifetime);
         // The new lease is no sign of life.
         let status =
-            if known.is_lapsed() && rare.checks().is_empty() { Status::Error } else { known.reported_status };
+            if known.is_lapsed() && rare.named_checks().is_empty() { Status::Error } else { known.reported_status };
         let command = Command::Register {
             tenant: by.tenant.clone(),
             registration,

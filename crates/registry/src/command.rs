@@ -9,8 +9,8 @@ use crate::access::{AccessToken, AccessTokenCommand, AccessTokenRefusal, Actor};
 use crate::binding::BindingCommand;
 use crate::definition::{Defined, DefinitionChange, DefinitionRefusal};
 use crate::federation::{FederationCommand, FederationOutcome, FederationRefusal};
-use crate::health::Verdict;
-use crate::health::checks::{HealthChange, NewCheck, RegisteredChecks, Subject, Unanswered};
+use crate::health::changes::{HealthChange, NewCheck, RegisteredChecks, Subject, Unanswered};
+use crate::health::checks::{CheckState, UNNAMED_CHECK};
 use crate::ids::{ClusterTime, InstanceId, LeaseId, PrincipalId, Revision, TenantId, Term, WallTime};
 use crate::metadata::Metadata;
 use crate::quota::QuotaKind;
@@ -138,13 +138,6 @@ pub enum Command {
         /// Only the history reads it. The node has checked the operator's rights.
         by: Option<Actor>,
     },
-    /// Records the result of a health check of an incarnation, or why checks cannot run. It renews no lease.
-    Observe {
-        tenant: TenantId,
-        id: InstanceId,
-        lease: LeaseId,
-        verdict: Verdict,
-    },
     Signatures(SignatureCommand),
     /// Changes an issuer or a binding rule.
     Binding(BindingCommand),
@@ -152,12 +145,6 @@ pub enum Command {
     StoreKeys(Box<KeyFetch>),
     /// Changes peer clusters, or applies what a peer sent.
     Federation(FederationCommand),
-    /// Removes the health check result of an incarnation that no node checks any more.
-    ForgetObserved {
-        tenant: TenantId,
-        id: InstanceId,
-        lease: LeaseId,
-    },
     /// Starts or ends maintenance without an author, for a client that may change the instance. Only old log entries
     /// have it: nodes write [`HealthChange::Order`] instead.
     SetMaintenance {
@@ -167,7 +154,7 @@ pub enum Command {
         maintenance: Option<Option<Box<str>>>,
         by: Option<Actor>,
     },
-    /// Changes a named check or a client's order. Its outcome is [`Outcome::Observed`].
+    /// Changes a check or a client's order. Its outcome is [`Outcome::Observed`].
     Health {
         tenant: TenantId,
         subject: Subject,
@@ -212,13 +199,11 @@ macro_rules! actor_of {
             | Command::JoinToken(_)
             | Command::Define { .. }
             | Command::AccessToken(_)
-            | Command::Observe { .. }
             | Command::Unanswered { .. }
             | Command::Signatures(_)
             | Command::Binding(_)
             | Command::StoreKeys(_)
-            | Command::Federation(_)
-            | Command::ForgetObserved { .. } => None,
+            | Command::Federation(_) => None,
         }
     };
 }
@@ -232,6 +217,12 @@ impl Command {
     /// Without an identity or a signature.
     pub fn deregister(tenant: TenantId, id: InstanceId, lease: Option<LeaseId>, condition: Condition) -> Self {
         Self::Deregister { tenant, id, lease, condition, by: None, signing: None }
+    }
+
+    /// A result of the unnamed check of the incarnation with this lease.
+    pub fn observe_unnamed(tenant: TenantId, id: InstanceId, lease: LeaseId, state: CheckState) -> Self {
+        let change = HealthChange::Observe { id: UNNAMED_CHECK.into(), version: lease.0, state, output: "".into() };
+        Self::Health { tenant, subject: Subject::Instance(id), change, by: None }
     }
 
     /// Adds the actor on whose behalf the command runs. No effect on commands that name no actor.
@@ -336,8 +327,6 @@ impl Command {
             | Self::AdoptCheckRules
             | Self::Tenancy(_)
             | Self::JoinToken(_)
-            | Self::Observe { .. }
-            | Self::ForgetObserved { .. }
             | Self::Binding(BindingCommand::Remove(_))
             | Self::Signatures(_) => 64,
         }

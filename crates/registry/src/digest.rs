@@ -6,10 +6,14 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
+use crate::health::Health;
 use crate::health::checks::{Check, CheckDefinition};
-use crate::health::{Health, Observed, Order, Orders};
+use crate::health::lifetime::Presence;
+use crate::health::orders::Order;
+use crate::health::spec::CheckSpec;
+use crate::health::stored::StoredHealth;
 use crate::ids::{ClusterTime, LeaseId, PrincipalId, TENANT_BYTES_MAX};
-use crate::instance::{Instance, Presence};
+use crate::instance::Instance;
 use crate::metadata::Metadata;
 use crate::state::Row;
 
@@ -82,30 +86,9 @@ pub(crate) fn hash_instance(instance: &Instance) -> u128 {
     fields.numbers(superseded.iter().map(|lease| lease.0));
     // The list before has a length prefix, so rows with and without this text differ.
     fields.texts(rare.registered_by().map(PrincipalId::as_str));
-    let Health { orders, order_label, checks, machine, machine_checks, lifetime } = rare.health();
-    let Orders { maintenance, drain, by_operator, client, machine: machine_order, filter } = orders;
-    let observed = rare.observed();
-    // Rows without orders and check results must keep the bytes that they had before these fields existed. No text
-    // has the length `u64::MAX`, so it cannot be mistaken for a name.
-    if maintenance.is_some() || drain.is_some() || observed.is_some() {
-        fields.number(u64::MAX);
-        [maintenance, drain].into_iter().for_each(|order| fields.order(order.as_ref()));
-        fields.number(u64::from(observed.is_some()));
-        if let Some(Observed { verdict, since }) = observed {
-            fields.text(verdict.as_str());
-            fields.number(since.0);
-        }
-    }
-    if !rare.health().fits_first_format() {
-        fields.numbers([u64::MAX - 1, u64::from(*by_operator)]);
-        [client, machine_order].into_iter().for_each(|order| fields.order(order.as_ref()));
-        [order_label, machine].into_iter().for_each(|text| fields.optional_text(text.as_deref()));
-        [checks, machine_checks].into_iter().for_each(|checks| fields.checks(checks));
-        fields.text(lifetime.as_str());
-    }
-    if let Some(given) = filter {
-        given.filter.digest(&mut fields);
-        fields.order(Some(&given.order));
+    // Most instances have nothing of this kind.
+    if rare.health() != Health::NONE {
+        StoredHealth::of(rare.health()).digest(&mut fields);
     }
     xxh3_128(&fields.0)
 }
@@ -173,10 +156,10 @@ impl DigestFields {
 
     pub(crate) fn checks(&mut self, checks: &[Check]) {
         self.number(checks.len() as u64);
-        for Check { definition, version, state, output, since } in checks {
+        for Check { definition, version, state, output, since, is_copy: _ } in checks {
             let CheckDefinition { id, name, notes, source: _, remove_after_ms } = &**definition;
             self.texts([state.as_str(), id, name, notes, output]);
-            self.optional_text(definition.spec());
+            self.optional_text(definition.spec().map(CheckSpec::json));
             [definition.ttl_ms(), *remove_after_ms].into_iter().for_each(|ms| self.optional(ms.map(u64::from)));
             self.numbers([*version, since.0]);
         }

@@ -1,12 +1,16 @@
 //! One registered endpoint, as the state stores it.
 
+use std::borrow::Cow::{self, Borrowed};
 use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::health::checks::{Check, CheckState, Lifetime, Subject};
-use crate::health::order_filter::FilterOrder;
-use crate::health::{self, Health, Observed, Order, Orders, Verdict};
+use crate::health::Health;
+use crate::health::changes::Subject;
+use crate::health::checks::{Check, Checks};
+use crate::health::lifetime::Presence;
+use crate::health::orders::Orders;
+use crate::health::stored::{FirstOrders, LaterParts, Observed, StoredFilterOrder, StoredHealth};
 use crate::ids::{InstanceId, LeaseId, PrincipalId, Revision, TenantId, WallTime};
 use crate::metadata::{Metadata, MetadataValue, Pair, Pairs};
 use crate::redaction::redact_metadata;
@@ -39,68 +43,36 @@ struct Fields {
     registered_by: Option<PrincipalId>,
     /// None instead of the default.
     health: Option<Arc<Health>>,
-    observed: Option<Observed>,
 }
 
 fn shared(health: Health) -> Option<Arc<Health>> {
     (health != *Health::NONE).then(|| Arc::new(health))
 }
 
-/// The stored form. Add variants only at the end: their position is the format.
-#[derive(Deserialize)]
-enum Stored {
-    Nothing,
-    Usual(Option<Metadata>, Vec<LeaseId>, Option<PrincipalId>),
-    Whole(Option<Metadata>, Vec<LeaseId>, Option<PrincipalId>, [Option<Order>; 2], Option<Observed>),
-    WithChecks(Option<Metadata>, Vec<LeaseId>, Option<PrincipalId>, Box<Health>, Option<Observed>),
-    WithFilterOrder(
-        Option<Metadata>,
-        Vec<LeaseId>,
-        Option<PrincipalId>,
-        Box<(Health, FilterOrder)>,
-        Option<Observed>,
-    ),
-}
+type StoredUsual<'a> = (Cow<'a, Option<Metadata>>, Cow<'a, [LeaseId]>, Cow<'a, Option<PrincipalId>>);
 
-/// [`Stored`] by reference, for writing.
-#[derive(Serialize)]
-enum StoredRef<'a> {
+/// The stored form. Add variants only at the end: their position is the format.
+#[derive(Serialize, Deserialize)]
+enum Stored<'a> {
     Nothing,
-    Usual(&'a Option<Metadata>, &'a [LeaseId], &'a Option<PrincipalId>),
-    Whole(&'a Option<Metadata>, &'a [LeaseId], &'a Option<PrincipalId>, [&'a Option<Order>; 2], Option<Observed>),
-    WithChecks(&'a Option<Metadata>, &'a [LeaseId], &'a Option<PrincipalId>, &'a Health, Option<Observed>),
-    WithFilterOrder(
-        &'a Option<Metadata>,
-        &'a [LeaseId],
-        &'a Option<PrincipalId>,
-        (&'a Health, &'a FilterOrder),
-        Option<Observed>,
-    ),
+    Usual(StoredUsual<'a>),
+    Whole(StoredUsual<'a>, FirstOrders<'a>, Option<Observed>),
+    WithChecks(StoredUsual<'a>, FirstOrders<'a>, LaterParts<'a>, Option<Observed>),
+    WithFilterOrder(StoredUsual<'a>, FirstOrders<'a>, LaterParts<'a>, StoredFilterOrder<'a>, Option<Observed>),
 }
 
 impl Serialize for RareFields {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let stored = match self.0.as_deref() {
-            None => StoredRef::Nothing,
-            Some(Fields { reported_metadata, superseded, registered_by, observed, .. }) => {
-                let (health, orders) = (self.health(), self.orders());
-                if let Some(order) = orders.filter.as_deref() {
-                    StoredRef::WithFilterOrder(
-                        reported_metadata,
-                        superseded,
-                        registered_by,
-                        (health, order),
-                        *observed,
-                    )
-                } else if !health.fits_first_format() {
-                    StoredRef::WithChecks(reported_metadata, superseded, registered_by, health, *observed)
-                } else if orders.is_empty() && observed.is_none() {
-                    StoredRef::Usual(reported_metadata, superseded, registered_by)
-                } else {
-                    let orders = [&orders.maintenance, &orders.drain];
-                    StoredRef::Whole(reported_metadata, superseded, registered_by, orders, *observed)
-                }
-            }
+        let Some(fields) = self.0.as_deref() else { return Stored::Nothing.serialize(serializer) };
+        let Fields { reported_metadata, superseded, registered_by, .. } = fields;
+        let usual = (Borrowed(reported_metadata), Borrowed(&superseded[..]), Borrowed(registered_by));
+        let stored = match StoredHealth::of(self.health()) {
+            StoredHealth { first: [None, None], later: None, observed: None, .. } => Stored::Usual(usual),
+            StoredHealth { first, later: None, observed, .. } => Stored::Whole(usual, first, observed),
+            StoredHealth { first, later: Some(later), filter, observed } => match filter {
+                None => Stored::WithChecks(usual, first, later, observed),
+                Some(filter) => Stored::WithFilterOrder(usual, first, later, filter, observed),
+            },
         };
         stored.serialize(serializer)
     }
@@ -108,36 +80,21 @@ impl Serialize for RareFields {
 
 impl<'de> Deserialize<'de> for RareFields {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Self::from_fields(match Stored::deserialize(deserializer)? {
+        let (usual, first, later, filter, observed) = match Stored::deserialize(deserializer)? {
             Stored::Nothing => return Ok(Self::default()),
-            Stored::Usual(reported_metadata, superseded, registered_by) => {
-                Fields { reported_metadata, superseded, registered_by, ..Fields::default() }
+            Stored::Usual(usual) => (usual, [None, None], None, None, None),
+            Stored::Whole(usual, first, observed) => (usual, first, None, None, observed),
+            Stored::WithChecks(usual, first, later, observed) => (usual, first, Some(later), None, observed),
+            Stored::WithFilterOrder(usual, first, later, filter, observed) => {
+                (usual, first, Some(later), Some(filter), observed)
             }
-            Stored::Whole(reported_metadata, superseded, registered_by, [maintenance, drain], observed) => {
-                let orders = Orders { maintenance, drain, ..Orders::default() };
-                let health = shared(Health { orders, ..Health::default() });
-                Fields { reported_metadata, superseded, registered_by, health, observed, ..Fields::default() }
-            }
-            Stored::WithChecks(reported_metadata, superseded, registered_by, health, observed) => Fields {
-                reported_metadata,
-                superseded,
-                registered_by,
-                health: shared(*health),
-                observed,
-                ..Fields::default()
-            },
-            Stored::WithFilterOrder(reported_metadata, superseded, registered_by, both, observed) => {
-                let (mut health, order) = *both;
-                health.orders.filter = Some(Arc::new(order));
-                Fields {
-                    reported_metadata,
-                    superseded,
-                    registered_by,
-                    health: shared(health),
-                    observed,
-                    ..Fields::default()
-                }
-            }
+        };
+        Ok(Self::from_fields(Fields {
+            reported_metadata: usual.0.into_owned(),
+            redacted_metadata: None,
+            superseded: usual.1.into_owned(),
+            registered_by: usual.2.into_owned(),
+            health: shared(StoredHealth { first, later, filter, observed }.into()),
         }))
     }
 }
@@ -194,30 +151,16 @@ impl RareFields {
         self.health().order_label.as_deref()
     }
 
-    pub fn checks(&self) -> &[Check] {
+    pub fn checks(&self) -> &Checks {
         &self.health().checks
+    }
+
+    pub fn named_checks(&self) -> &[Check] {
+        self.checks().named()
     }
 
     pub fn machine(&self) -> Option<&str> {
         self.health().machine.as_deref()
-    }
-
-    pub fn machine_checks(&self) -> &[Check] {
-        &self.health().machine_checks
-    }
-
-    pub fn lifetime(&self) -> Lifetime {
-        self.health().lifetime
-    }
-
-    /// The result of health checks since the last registration.
-    pub fn observed(&self) -> Option<Observed> {
-        self.0.as_ref()?.observed
-    }
-
-    /// The worst of [`Self::observed`] and all named checks. An obstacle is no result.
-    pub fn worst_result(&self) -> Option<Observed> {
-        health::worst(self.0.as_ref()?.observed, self.health().all_checks())
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -236,37 +179,26 @@ impl RareFields {
     }
 
     #[must_use]
+    pub fn with_checks(&self, edit: impl FnOnce(&mut Checks)) -> Self {
+        let mut health = self.health().clone();
+        edit(&mut health.checks);
+        self.with_health(health)
+    }
+
+    #[must_use]
     pub fn with_health(&self, health: Health) -> Self {
         Self::from_fields(Fields { health: shared(health), ..self.fields() })
     }
 
-    #[must_use]
-    pub fn with_observed(&self, observed: Option<Observed>) -> Self {
-        Self::from_fields(Fields { observed, ..self.fields() })
-    }
-
     /// The fields after a new registration replaces the one with `lease`. Reported metadata and the result of
-    /// that registration's own check are dropped, and so is the oldest lease beyond [`SUPERSEDED_MAX`].
-    pub(crate) fn after(&self, lease: LeaseId, registered_by: Option<PrincipalId>, health: Health) -> Self {
+    /// the unnamed check are dropped, and so is the oldest lease beyond [`SUPERSEDED_MAX`].
+    pub(crate) fn after(&self, lease: LeaseId, registered_by: Option<PrincipalId>, mut health: Health) -> Self {
+        health.checks.set_unnamed(None);
         let superseded = self.superseded();
         let kept = &superseded[(superseded.len() + 1).saturating_sub(SUPERSEDED_MAX)..];
         let superseded = [kept, &[lease]].concat();
         Self::from_fields(Fields { superseded, registered_by, health: shared(health), ..Fields::default() })
     }
-}
-
-/// Whether an instance's lease is valid. Add variants only at the end: their position is the stored format.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Presence {
-    /// The lease is valid, or its expiry was not applied yet.
-    #[default]
-    Present,
-    /// The lease has expired. The instance is `offline` until a heartbeat comes or it is removed.
-    Lapsed,
-    /// The lease has expired, but protection keeps the instance as if it had not.
-    Suspect,
-    /// The lease is valid, but protection holds back the failure of a silent check.
-    Held,
 }
 
 /// One registered endpoint. It is immutable, so readers, history and checkpoints share it. Each change creates a new
@@ -294,56 +226,16 @@ impl Instance {
         self.registration.id()
     }
 
-    /// Whether the lease has expired, and protection does not keep the instance.
-    pub fn is_lapsed(&self) -> bool {
-        self.presence == Presence::Lapsed
-    }
-
-    /// Whether the lease or a check fell silent together with so many others that protection keeps the instance.
-    pub fn is_suspect(&self) -> bool {
-        matches!(self.presence, Presence::Suspect | Presence::Held)
-    }
-
-    /// Whether the lease has not expired. That of a suspect may be valid.
-    pub fn has_lease(&self) -> bool {
-        matches!(self.presence, Presence::Present | Presence::Held)
-    }
-
-    /// Whether the lease has run out, or a check that does a lease's work: one with a TTL, or one that the nodes make of
-    /// an instance without heartbeats. An instance that reports its own failure is alive.
-    pub fn shows_no_sign_of_life(&self) -> bool {
-        let has_run_out = |check: &Check| match check.state {
-            CheckState::Expired => true,
-            CheckState::Critical => {
-                check.definition.spec().is_some() && !self.rare.health().needs_heartbeats(self.registration.ttl_ms())
-            }
-            CheckState::Unchecked | CheckState::Passing | CheckState::Warning => false,
-        };
-        self.is_lapsed() || self.rare.checks().iter().any(has_run_out)
-    }
-
-    /// The `health_check`, if it renews the lease. In compact JSON, the text can only be a member.
-    pub(crate) fn renewing_check(&self) -> Option<&str> {
-        self.registration().extras.health_check.filter(|check| check.contains(r#""renews":true"#))
-    }
-
-    /// Whether checks with this verdict renew the lease. None for an obstacle, and if no check renews it.
-    pub(crate) fn is_renewed_by(&self, verdict: Verdict) -> Option<bool> {
-        let check = self.renewing_check().filter(|_| !verdict.is_obstacle())?;
-        Some(verdict == Verdict::Healthy || verdict == Verdict::Degraded && has_own_url(check))
-    }
-
-    /// Whether the check that would renew the lease does not run. The lease then removes nothing.
-    pub fn awaits_verdict(&self) -> bool {
-        self.rare.observed().map_or(self.is_lapsed(), |observed| observed.verdict.is_obstacle())
-            && self.renewing_check().is_some()
-    }
-
-    /// The instance's own named checks, then the copies of its machine's.
+    /// The instance's checks, each with the instance or the machine that has it.
     pub(crate) fn checks_by_subject(&self) -> impl Iterator<Item = (Subject, &Check)> {
-        let own = self.rare.checks().iter().map(|it| (Subject::Instance(InstanceId::from_checked(self.id())), it));
-        let machine = || Subject::Machine(self.rare.machine().unwrap_or_default().into());
-        own.chain(self.rare.machine_checks().iter().map(move |check| (machine(), check)))
+        self.rare.checks().iter().map(|check| (self.subject_of(check), check))
+    }
+
+    pub fn subject_of(&self, check: &Check) -> Subject {
+        match self.rare.machine().filter(|_| check.is_copy) {
+            Some(machine) => Subject::Machine(machine.into()),
+            None => Subject::Instance(InstanceId::from_checked(self.id())),
+        }
     }
 
     /// About what the instance takes in memory or in a row.
@@ -358,19 +250,6 @@ impl Instance {
     /// The registration as readers get it, without secrets.
     pub fn registration(&self) -> RegistrationView<'_> {
         self.registration.view()
-    }
-
-    /// The status that clients see, in every protocol. It depends on the instance's report, orders and checks.
-    pub fn status(&self) -> Status {
-        let observed = self.rare.worst_result().map(|observed| observed.verdict);
-        health::status(self.is_lapsed(), self.rare.orders(), self.reported_status, observed)
-    }
-
-    /// The status without the checks that have had no result yet. Those keep traffic away, but are no cause for alerts.
-    pub fn known_status(&self) -> Status {
-        let known = self.rare.health().all_checks().filter(|check| check.state != CheckState::Unchecked);
-        let verdict = health::worst(self.rare.observed(), known).map(|worst| worst.verdict);
-        health::status(self.is_lapsed(), self.rare.orders(), self.reported_status, verdict)
     }
 
     /// One metadata value as clients see it. A value from a heartbeat replaces that of the registration.
@@ -456,10 +335,4 @@ impl Instance {
             registered_at: WallTime(0),
         }
     }
-}
-
-/// Whether a health check has a URL of its own. In compact JSON this text can only be a key, because quotes inside
-/// values are escaped.
-fn has_own_url(health_check: &str) -> bool {
-    health_check.contains(r#""url":"#)
 }

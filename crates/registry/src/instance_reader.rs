@@ -9,8 +9,9 @@ use serde::de::{DeserializeSeed, Error};
 use serde::{Deserialize, Deserializer};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::health::lifetime::Presence;
 use crate::ids::{LeaseId, Revision, TenantId, WallTime};
-use crate::instance::{Instance, Presence, RareFields};
+use crate::instance::{Instance, RareFields};
 use crate::packed::Malformed;
 use crate::packed_registration::PackedRegistration;
 use crate::registration::Status;

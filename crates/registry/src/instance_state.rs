@@ -2,8 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::health::lifetime::Presence;
 use crate::ids::{LeaseId, Revision, TenantId, WallTime};
-use crate::instance::{Instance, Presence, RareFields};
+use crate::instance::{Instance, RareFields};
 use crate::registration::{PackedRegistration, Status};
 
 /// All of an [`Instance`] but its tenant and its registration. The order of the fields is the stored format.

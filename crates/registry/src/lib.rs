@@ -23,8 +23,7 @@
 //!    picks and sorts compare. Then [`query`]: how a `filter` finds its `matches`. In its folder, `mark` skips most
 //!    earlier versions, `filter_index` finds the watchers of a change, `beginning` finds names that begin with a text,
 //!    and [`escaping`] has the syntax of filter values. [`rank`] sorts the result.
-//! 4. [`health`], `checks` and `protection`: the status that clients see, and what prevents a mass expiry.
-//!    `order_filter` has the orders for hosts and services, and `trouble` tells a failure from a start or a stop.
+//! 4. [`health`]: checks, orders and lifetimes, and the status that clients see.
 //! 5. [`access`], [`quota`], [`tenant_setting`], `alerting` and [`definition`]: tokens, tenant settings, and schemas of
 //!    agents. [`binding`] has the rules for identities from outside the cluster.
 //! 6. [`federation`]: other clusters, and the copies of their instances.
@@ -89,15 +88,18 @@ pub use federation::{
     FederationRow, ForeignBatch, ForeignChange, ForeignInstance, ForeignKey, ForeignMessage, MessageResult, Offered,
     Peer, PeerTerms, Received, ReceivedInstance, Resync, StreamId, Sweep, TenantPair, Unreadable,
 };
+pub use health::Health;
 pub use health::apply::machines::Machine;
+pub use health::changes::{Basis, ClientOrder, HealthChange, NewCheck, RegisteredChecks, Subject, Unanswered};
 pub use health::checks::{
-    Basis, Check, CheckDefinition, CheckSecret, CheckSource, CheckState, ClientOrder, HealthChange, Lifetime,
-    NewCheck, RegisteredChecks, Subject, Unanswered, UnansweredCheck,
+    Check, CheckDefinition, CheckScope, CheckSecret, CheckSource, CheckState, Checks, TenantChecks, Verdict,
 };
+pub use health::lifetime::{Lifetime, LifetimeChoice, Presence};
 pub use health::order_filter::{FilterOrder, OrderFilter, plain_host};
+pub use health::orders::{GivenOrder, Order, OrderAuthor, OrderEnd, OrderKind, OrderScope, OrderTerms, Orders};
 pub use health::protection::{Protection, ProtectionError, ProtectionState, ProtectionStatus};
+pub use health::spec::CheckSpec;
 pub use health::trouble::{Cause, marks};
-pub use health::{CheckScope, Health, Observed, Order, OrderKind, Orders, TenantChecks, Verdict};
 pub use history::{Change, ChangeKind, Floor, HistoryLimits, TenantHistory};
 pub use ids::{
     BindingName, ClusterTime, DefinitionName, Edition, Epoch, FEATURE_LEVEL, FEATURE_LEVEL_MIN, FeatureLevel,
@@ -108,7 +110,7 @@ pub use index::folding::{FoldedText, fold};
 pub use index::host::HostKind;
 pub use index::keys::{Key, KeySource};
 pub use index::texts::TextField;
-pub use instance::{Instance, Presence, RareFields};
+pub use instance::{Instance, RareFields};
 pub use instance_reader::InstanceReader;
 pub use instance_state::InstanceState;
 pub use metadata::{Metadata, MetadataValue, Pair, Pairs};

@@ -16,8 +16,9 @@ use crate::binding::BindingCommand;
 use crate::command::{Command, Condition, LeaseSet, RegisteredStatus};
 use crate::definition::DefinitionChange;
 use crate::federation::FederationCommand;
-use crate::health::Verdict;
-use crate::health::checks::{HealthChange, RegisteredChecks, Subject, Unanswered};
+use crate::health::changes::{HealthChange, RegisteredChecks, Subject};
+use crate::health::checks::{CheckState, UNNAMED_CHECK, Verdict};
+use crate::health::stored::StoredUnanswered;
 use crate::ids::{ClusterTime, FeatureLevel, InstanceId, LeaseId, TenantId, Term};
 use crate::metadata::Metadata;
 use crate::registration::{PackedRegistration, Status};
@@ -65,7 +66,7 @@ pub(crate) enum StoredCommand<'a> {
     DefineWithin(Cow<'a, TenantId>, Cow<'a, DefinitionChange>, Cow<'a, Names>),
     EndOutage,
     StoreKeys(Cow<'a, KeyFetch>),
-    Unanswered(Cow<'a, TenantId>, Cow<'a, Subject>, Cow<'a, Unanswered>),
+    Unanswered(Cow<'a, TenantId>, Cow<'a, Subject>, StoredUnanswered),
     AdoptCheckRules,
     HealthInMode(Cow<'a, TenantId>, Cow<'a, Subject>, Cow<'a, HealthChange>, Cow<'a, Option<Actor>>, SignatureMode),
     Tenancy(Cow<'a, TenancyCommand>),
@@ -121,10 +122,8 @@ impl Command {
             | Self::Define { .. }
             | Self::AccessToken(_)
             | Self::ChangeSetting { .. }
-            | Self::Observe { .. }
             | Self::Signatures(_)
             | Self::Federation(_)
-            | Self::ForgetObserved { .. }
             | Self::SetMaintenance { .. }
             | Self::Health { .. }
             | Self::Binding(_)
@@ -150,6 +149,15 @@ impl<'a> From<&'a Command> for StoredCommand<'a> {
                     checks: Borrowed(checks),
                 }
             }
+            Command::Health {
+                tenant,
+                subject: Subject::Instance(id),
+                change: HealthChange::Observe { id: check, version, state, .. },
+                ..
+            } if **check == *UNNAMED_CHECK => match state.verdict() {
+                Some(verdict) => Self::Observe(Borrowed(tenant), Borrowed(id), LeaseId(*version), verdict),
+                None => Self::ForgetObserved(Borrowed(tenant), Borrowed(id), LeaseId(*version)),
+            },
             Command::Health { tenant, subject, change, by } => {
                 Self::Health(Borrowed(tenant), Borrowed(subject), Borrowed(change), Borrowed(by))
             }
@@ -179,7 +187,7 @@ impl<'a> From<&'a Command> for StoredCommand<'a> {
             }
             Command::Expire { term, up_to, limit } => Self::Expire(*term, *up_to, *limit),
             Command::Unanswered { tenant, subject, finding } => {
-                Self::Unanswered(Borrowed(tenant), Borrowed(subject), Borrowed(finding))
+                Self::Unanswered(Borrowed(tenant), Borrowed(subject), (&**finding).into())
             }
             Command::AdoptCheckRules => Self::AdoptCheckRules,
             Command::Tenancy(command) => Self::Tenancy(Borrowed(command)),
@@ -196,16 +204,10 @@ impl<'a> From<&'a Command> for StoredCommand<'a> {
             Command::ChangeSetting { tenant, change, by } => {
                 Self::write(by.as_ref(), Borrowed(tenant), Write::ChangeSetting(Borrowed(change)))
             }
-            Command::Observe { tenant, id, lease, verdict } => {
-                Self::Observe(Borrowed(tenant), Borrowed(id), *lease, *verdict)
-            }
             Command::Binding(command) => Self::Binding(Borrowed(command)),
             Command::StoreKeys(fetch) => Self::StoreKeys(Borrowed(fetch)),
             Command::Signatures(command) => Self::Signatures(Borrowed(command)),
             Command::Federation(command) => Self::Federation(Borrowed(command)),
-            Command::ForgetObserved { tenant, id, lease } => {
-                Self::ForgetObserved(Borrowed(tenant), Borrowed(id), *lease)
-            }
             Command::SetMaintenance { tenant, id, maintenance, by } => {
                 let maintenance = (Borrowed(id), Borrowed(maintenance));
                 Self::write(by.as_ref(), Borrowed(tenant), Write::SetMaintenance(maintenance))
@@ -232,7 +234,7 @@ impl From<StoredCommand<'_>> for Command {
             }
             StoredCommand::Expire(term, up_to, limit) => Self::Expire { term, up_to, limit },
             StoredCommand::Unanswered(tenant, subject, finding) => {
-                let finding = Box::new(finding.into_owned());
+                let finding = Box::new(finding.into());
                 Self::Unanswered { tenant: tenant.into_owned(), subject: subject.into_owned(), finding }
             }
             StoredCommand::AdoptCheckRules => Self::AdoptCheckRules,
@@ -258,7 +260,7 @@ impl From<StoredCommand<'_>> for Command {
                 Self::ChangeSetting { tenant: tenant.into_owned(), change: change.into_owned(), by: None }
             }
             StoredCommand::Observe(tenant, id, lease, verdict) => {
-                Self::Observe { tenant: tenant.into_owned(), id: id.into_owned(), lease, verdict }
+                Self::observe_unnamed(tenant.into_owned(), id.into_owned(), lease, verdict.into())
             }
             StoredCommand::RegisterSigned(tenant, registration, signing) => {
                 Self::from(StoredCommand::Register(tenant, registration)).signed(signing)
@@ -271,7 +273,7 @@ impl From<StoredCommand<'_>> for Command {
             StoredCommand::Signatures(command) => Self::Signatures(command.into_owned()),
             StoredCommand::Federation(command) => Self::Federation(command.into_owned()),
             StoredCommand::ForgetObserved(tenant, id, lease) => {
-                Self::ForgetObserved { tenant: tenant.into_owned(), id: id.into_owned(), lease }
+                Self::observe_unnamed(tenant.into_owned(), id.into_owned(), lease, CheckState::NotRun)
             }
             StoredCommand::RegisterWithStatus(tenant, (registration, condition), status, signing) => {
                 let (tenant, registration) = (tenant.into_owned(), registration.into_owned());

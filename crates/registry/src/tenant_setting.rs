@@ -5,9 +5,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::alerting::{AlertProgress, AlertTarget};
 use crate::digest::DigestFields;
+use crate::health::checks::TenantChecks;
 use crate::health::order_filter::OrderFilter;
+use crate::health::orders::{Order, OrderKind};
 use crate::health::protection::{Protection, ProtectionState, WINDOW_PARTS};
-use crate::health::{Order, OrderKind, TenantChecks};
 use crate::ids::{InstanceId, OwnerName, Revision, ServiceName, TargetName, TenantId};
 use crate::quota::Quota;
 use crate::rank::{RankWeights, Trust};

@@ -81,8 +81,6 @@ pub(crate) struct Core {
     pub received_clock: Mutex<Option<ReceivedClock<LeaderId>>>,
     /// The highest index that this node has ever known to be committed.
     pub committed: AtomicU64,
-    /// The latest cluster time up to which leases may expire.
-    pub expiry_limit: AtomicU64,
     /// Whether the membership has had this member's own addresses since its start.
     pub has_announced: AtomicBool,
     pub stamps: Stamps,

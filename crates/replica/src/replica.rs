@@ -221,7 +221,6 @@ impl Replica {
             leader_contact: Mutex::default(),
             received_clock: Mutex::new(None),
             committed: AtomicU64::new(0),
-            expiry_limit: AtomicU64::new(u64::MAX),
             has_announced: AtomicBool::new(false),
             stamps: Stamps::new(rand::random(), Instant::now()),
             contact_lost: Notify::new(),

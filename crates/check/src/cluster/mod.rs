@@ -9,9 +9,8 @@
 //! - An attempt that was cut short says nothing. Neither does one whose node was frozen or cut off meanwhile.
 //! - A node whose name servers fail is able to check only if it remembers the address. If none does, there is no result.
 //!
-//! Read in this order: `round`, `peers`, `target`, `targets`, `prober`, `writes`, `guard`, `simulation`.
+//! Read in this order: `round`, `peers`, `target`, `targets`, `prober`, `writes`, `simulation`.
 
-mod guard;
 mod history;
 mod peers;
 mod prober;
@@ -22,11 +21,10 @@ mod target;
 mod targets;
 mod writes;
 
-pub use guard::{Decision, Guard, Overdue};
 pub use history::{History, PastResult};
 pub use peers::{Ask, Member, Reply, Request};
 pub use prober::{Attempt, Prober, Survey, TICK_MS};
-pub use target::{CheckId, Conclusion, Key, Origin, Wanted, hash};
+pub use target::{CheckId, Conclusion, Key, Wanted, hash};
 pub use targets::{Insertion, TARGETS_MAX, Targets};
 pub use writes::{commands, observe, suspend_removal};
 

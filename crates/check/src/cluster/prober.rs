@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use super::history::History;
 use super::peers::{Ask, Member, Peers, REPEAT_MS, Reply, Request, RoundId, SILENCE_MS, Takeovers};
 use super::round::{Candidates, Opinion, Round, Step};
-use super::target::{CheckId, Conclusion, Origin, Standing, TargetId};
+use super::target::{CheckId, Conclusion, Standing, TargetId};
 use super::targets::{TARGETS_MAX, Targets};
 use super::{Ms, NodeId};
 use crate::finding::{Evidence, Found};
@@ -136,7 +136,7 @@ impl Prober {
         self.survey
     }
 
-    /// Named checks that have failed, and cannot be repeated in time. Each survey finds them anew, for
+    /// Checks that have failed, and cannot be repeated in time. Each survey finds them anew, for
     /// [`super::suspend_removal`].
     pub fn take_stalled(&mut self) -> Vec<CheckId> {
         std::mem::take(&mut self.stalled)
@@ -154,7 +154,7 @@ impl Prober {
         takeovers.get(&check.hash()).copied().filter(|_| now < told_at + SILENCE_MS)
     }
 
-    pub(super) fn is_awake(&self, now: Ms) -> bool {
+    fn is_awake(&self, now: Ms) -> bool {
         self.ticked_at.is_some_and(|at| now < at + FROZEN_MS)
     }
 
@@ -196,12 +196,12 @@ impl Prober {
             (now, Survey { contradicted: 0, example: None, without_result: self.targets.refused });
         self.takeovers.clear();
         self.stalled.clear();
-        for (_, target) in self.targets.all().filter(|(_, target)| target.guest_until.is_none()) {
+        for (_, target) in self.targets.all() {
             self.survey.contradicted += usize::from(target.contradicted().is_some());
             self.survey.example = self.survey.example.or(target.contradicted());
             self.survey.without_result += usize::from(target.due + OVERDUE_MS <= now);
             let has_failed = matches!(target.standing, Standing::Failing | Standing::Hanging);
-            if has_failed && target.check.name().is_some() && target.due + STALLED_MS <= now {
+            if has_failed && target.due + STALLED_MS <= now {
                 self.stalled.push(target.check.clone());
             }
             let taken_by = target.taken_by.filter(|_| self.takeovers.len() < TAKEOVERS_TOLD_MAX);
@@ -337,12 +337,6 @@ impl Prober {
     /// Schedules the next round, whose write thus cannot overtake this one. Missed rounds are not repeated.
     pub fn end_write(&mut self, now: Ms, conclusion: &Conclusion) {
         let Some(target) = self.targets.get(conclusion.target) else { return };
-        if let Origin::Registration(lease) = target.check.origin
-            && target.guest_until.is_some()
-            && target.standing == Standing::Passing
-        {
-            return self.targets.remove_guest(lease);
-        }
         target.schedule(now);
         let alarm = Some(target.due);
         self.targets.set_alarm(conclusion.target, alarm);

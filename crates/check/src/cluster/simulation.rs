@@ -9,13 +9,10 @@ use rand::{RngExt, SeedableRng};
 use rollcall_registry::registration::JsonText;
 use rollcall_registry::{
     Check, CheckDefinition, CheckSource, CheckState, ClusterTime, Command, Condition, Instance, InstanceId, NewCheck,
-    Options, Proposal, RegisteredChecks, Registration, ServiceName, State, Status, TenantId, Term, Verdict, WallTime,
+    Options, Proposal, RegisteredChecks, Registration, ServiceName, State, Status, Subject, TenantId, Term, WallTime,
 };
 
-use super::{
-    Attempt, CheckId, Decision, Guard, Member, Ms, Origin, Prober, Reply, TICK_MS, Wanted, commands, hash,
-    suspend_removal,
-};
+use super::{Attempt, Member, Ms, Prober, Reply, TICK_MS, Wanted, commands, hash, suspend_removal};
 use crate::finding::{Fault, Finding, Found, Obstacle, PartKind};
 use crate::plan::Plan;
 use crate::{Probe, ProbeHeaders};
@@ -30,13 +27,13 @@ pub(super) fn definition(id: &str, interval_ms: u32) -> CheckDefinition {
 }
 
 pub(super) fn plan_of(check: &Check) -> Plan {
-    Probe::from_json(check.definition.spec().unwrap()).unwrap().plan(ProbeHeaders::default()).unwrap()
+    Probe::from_json(check.definition.spec().unwrap().json()).unwrap().plan(ProbeHeaders::default()).unwrap()
 }
 
 fn wanted(instance: &Instance) -> Wanted {
-    match instance.rare.checks().first() {
-        Some(check) => Wanted::named(check, plan_of(check)),
-        None => Wanted::of_registration(instance, Plan::for_instance(instance, None).unwrap()),
+    match instance.rare.named_checks().first() {
+        Some(check) => Wanted::new(check, plan_of(check)),
+        None => Wanted::new(&instance.unnamed_check(), Plan::for_instance(instance, None).unwrap()),
     }
 }
 
@@ -75,9 +72,7 @@ struct Cluster {
     now: Ms,
     random: StdRng,
     state: State,
-    guard: Guard,
     nodes: Vec<Node>,
-    leader: usize,
     /// By id. Its first letter is the tenant.
     instances: BTreeMap<String, Meets>,
     /// And since when.
@@ -104,9 +99,7 @@ impl Cluster {
             now: 1_000_000 + seed * TICK_MS,
             random: StdRng::seed_from_u64(seed),
             state: State::for_test(Options::default()),
-            guard: Guard::default(),
             nodes: (0..).zip(enabled).map(node).collect(),
-            leader: 0,
             instances: BTreeMap::new(),
             fault: None,
             loss: 0.0,
@@ -122,8 +115,9 @@ impl Cluster {
     /// With a check that renews a lease of three intervals, or else with a named one that removes it after a minute.
     fn register(&mut self, id: &str, renews: bool, interval_ms: u32, meets: Meets) {
         let (key, ttl_ms) = (InstanceId::parse(id).unwrap(), if renews { 3 * interval_ms } else { 86_400_000 });
-        let mut registration = Registration::new(key.clone(), ServiceName::parse("web").unwrap(), "http://a", ttl_ms);
-        registration.extras.health_check = renews.then(|| JsonText(r#"{"path":"/h","renews":true}"#.into()));
+        let mut registration = Registration::new(key, ServiceName::parse("web").unwrap(), "http://a", ttl_ms);
+        registration.extras.health_check =
+            renews.then(|| JsonText(r#"{"path":"/h","renews":true,"failures_needed":3}"#.into()));
         let command = Command::register(tenant(id), registration.pack(), Condition::None);
         let check = NewCheck {
             definition: definition("c", interval_ms),
@@ -133,7 +127,6 @@ impl Cluster {
         };
         let checks = RegisteredChecks { checks: vec![check], ..RegisteredChecks::default() };
         self.apply(vec![if renews { command } else { command.with_checks(checks) }]);
-        self.guard.add(&self.state.get(&tenant(id), &key).unwrap().instance);
         self.instances.insert(id.to_owned(), meets);
         self.nodes.iter_mut().for_each(|node| node.divided.0.clear());
     }
@@ -174,8 +167,8 @@ impl Cluster {
         node.prober.targets.begin_scan();
         for instance in self.state.instances_after(None) {
             if heard.iter().max_by_key(|it| hash(**it, &instance.tenant, instance.id())) == Some(&(index as u64)) {
-                let key = CheckId::of(instance, Origin::Registration(instance.lease)).key;
-                node.prober.targets.set((*key).clone(), vec![wanted(instance).awaiting(instance)], self.now);
+                let key = (instance.tenant.clone(), Subject::Instance(instance.key().1));
+                node.prober.targets.set(key, vec![wanted(instance).awaiting(instance)], self.now);
             }
         }
         node.prober.targets.end_scan();
@@ -244,18 +237,12 @@ impl Cluster {
 
     /// A new leader begins at once, and gives no grace.
     fn lead(&mut self) {
-        if self.is_away_for(self.leader, 0) {
-            self.leader = (self.leader + 1) % self.nodes.len();
+        if (0..self.nodes.len()).any(|node| !self.is_away_for(node, 0)) {
+            let up_to = ClusterTime(self.now);
+            let renewals = self.state.renewals_without_failure(up_to);
+            self.apply(renewals);
+            self.apply(vec![Command::Expire { term: Term(1), up_to, limit: u32::MAX }]);
         }
-        if self.is_away_for(self.leader, 0) {
-            return;
-        }
-        let at = ClusterTime(self.now);
-        let (overdue, mut decision) =
-            (self.guard.overdue(&self.state, at, &self.guard.doubtful(at)), Decision::new(at));
-        decision.add(&mut self.nodes[self.leader].prober, self.now, &overdue);
-        self.apply(vec![Command::Expire { term: Term(1), up_to: decision.expiry_limit, limit: u32::MAX }]);
-        self.apply(decision.renewals());
     }
 }
 
@@ -268,7 +255,5 @@ fn outcome(plan: &Plan, meets: Meets) -> (Ms, Found) {
         Meets::Silence => (plan.timeout_ms.into(), Err(Fault::TimedOut { timeout_ms: plan.timeout_ms })),
         Meets::Obstacle(obstacle) => return (1, Err(obstacle)),
     };
-    let mut finding = Finding::new(&[(PartKind::Endpoint, outcome)], outcome.ok().map(|()| took_ms as u32));
-    finding.result = if outcome.is_ok() { Verdict::Healthy } else { plan.rigor.failure() };
-    (took_ms, Ok(finding))
+    (took_ms, Ok(Finding::new(&[(PartKind::Endpoint, outcome)], outcome.ok().map(|()| took_ms as u32))))
 }

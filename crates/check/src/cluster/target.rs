@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use rollcall_limiter::{Claim, Priority, Ticket};
-use rollcall_registry::health::checks::SOURCE_CHECK;
-use rollcall_registry::{Check, CheckState, Instance, LeaseId, Subject, TenantId, Verdict, WallTime};
+use rollcall_registry::health::checks::{SOURCE_CHECK, UNNAMED_CHECK};
+use rollcall_registry::{Check, Instance, LeaseId, Subject, TenantId, Verdict, WallTime};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -37,50 +37,64 @@ pub fn hash(seed: u64, tenant: &TenantId, name: &str) -> u64 {
     xxh3_64_with_seed(name.as_bytes(), xxh3_64_with_seed(tenant.as_str().as_bytes(), seed))
 }
 
-/// What asks for a check. Results count only as long as this stays the same.
+/// One version of a check. Results count only as long as this stays the same.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Origin {
-    /// A registration's `health_check`, its metadata, or its tenant's setting.
-    Registration(LeaseId),
-    Named {
-        id: Box<str>,
-        version: u64,
-    },
-}
-
-impl Origin {
-    pub(super) fn name(&self) -> Option<&str> {
-        if let Self::Named { id, .. } = self { Some(id) } else { None }
-    }
-
-    pub fn of(check: &Check) -> Self {
-        Self::Named { id: check.id().into(), version: check.version }
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "SentCheckId", into = "SentCheckId")]
 pub struct CheckId {
     pub key: Key,
-    pub origin: Origin,
+    pub id: Box<str>,
+    pub version: u64,
+}
+
+/// The form between nodes.
+#[derive(Serialize, Deserialize)]
+struct SentCheckId {
+    key: Key,
+    origin: SentOrigin,
+}
+
+#[derive(Serialize, Deserialize)]
+enum SentOrigin {
+    Registration(u64),
+    Named { id: Box<str>, version: u64 },
+}
+
+impl From<CheckId> for SentCheckId {
+    fn from(CheckId { key, id, version }: CheckId) -> Self {
+        let is_unnamed = *id == *UNNAMED_CHECK;
+        Self {
+            key,
+            origin: if is_unnamed { SentOrigin::Registration(version) } else { SentOrigin::Named { id, version } },
+        }
+    }
+}
+
+impl From<SentCheckId> for CheckId {
+    fn from(SentCheckId { key, origin }: SentCheckId) -> Self {
+        match origin {
+            SentOrigin::Registration(version) => Self { key, id: UNNAMED_CHECK.into(), version },
+            SentOrigin::Named { id, version } => Self { key, id, version },
+        }
+    }
 }
 
 impl CheckId {
-    pub fn of(instance: &Instance, origin: Origin) -> Self {
-        let (tenant, id) = instance.key();
-        Self { key: Key::new((tenant, Subject::Instance(id))), origin }
+    pub fn of(instance: &Instance, check: &Check) -> Self {
+        let key = Key::new((instance.tenant.clone(), instance.subject_of(check)));
+        Self { key, id: check.id().into(), version: check.version }
     }
 
-    pub fn name(&self) -> Option<&str> {
-        self.origin.name()
+    pub fn is_source(&self) -> bool {
+        *self.id == *SOURCE_CHECK
     }
 
     pub(super) fn hash(&self) -> u64 {
-        xxh3_64_with_seed(self.name().unwrap_or_default().as_bytes(), hash(0, &self.key.0, self.key.1.name()))
+        xxh3_64_with_seed(self.id.as_bytes(), hash(0, &self.key.0, self.key.1.name()))
     }
 
     pub(super) fn claim(&self, standing: Standing, due: Ms) -> Claim<TenantId> {
         // The read of a source may open a second connection.
-        let amount = if self.name() == Some(SOURCE_CHECK) { 2 } else { 1 };
+        let amount = if self.is_source() { 2 } else { 1 };
         Claim { tenant: self.key.0.clone(), priority: standing.priority(), amount, due }
     }
 }
@@ -108,7 +122,8 @@ impl Standing {
 
 /// A check that a node should have.
 pub struct Wanted {
-    pub(super) origin: Origin,
+    pub(super) id: Box<str>,
+    pub(super) version: u64,
     pub(super) plan: Plan,
     standing: Standing,
     /// Whether the first round begins at once.
@@ -118,29 +133,25 @@ pub struct Wanted {
 }
 
 impl Wanted {
-    pub fn of_registration(instance: &Instance, plan: Plan) -> Self {
-        let standing = match instance.rare.observed().map(|observed| observed.verdict) {
-            None => Standing::New,
-            Some(Verdict::Healthy) => Standing::Passing,
-            Some(_) => Standing::Hanging,
+    pub fn new(check: &Check, plan: Plan) -> Self {
+        let standing = match check.state.verdict() {
+            Some(Verdict::Healthy | Verdict::Degraded) => Standing::Passing,
+            // Without an output, a named check has the state that its client gave it.
+            Some(_) if check.is_unnamed() || !check.output.is_empty() => Standing::Hanging,
+            Some(_) | None => Standing::New,
         };
-        Self { origin: Origin::Registration(instance.lease), plan, standing, is_urgent: false, incarnation: None }
+        let (id, version) = (check.id().into(), check.version);
+        // Until the first result, a dead instance may get traffic, and a live one may get none.
+        Self { id, version, plan, standing, is_urgent: standing == Standing::New, incarnation: None }
     }
 
-    pub fn named(check: &Check, plan: Plan) -> Self {
-        let standing = match check.state {
-            CheckState::Passing | CheckState::Warning => Standing::Passing,
-            // Without an output, it is the state that the client gave it.
-            CheckState::Critical if !check.output.is_empty() => Standing::Hanging,
-            CheckState::Critical | CheckState::Unchecked | CheckState::Expired => Standing::New,
-        };
-        // Its instance gets no traffic until the first result.
-        Self { origin: Origin::of(check), plan, standing, is_urgent: standing == Standing::New, incarnation: None }
+    pub(super) fn is_version(&self, check: &CheckId) -> bool {
+        (&self.id, self.version) == (&check.id, check.version)
     }
 
     /// Names the instance whose start the check awaits. A source is registered only once it serves.
     pub fn awaiting(self, instance: &Instance) -> Self {
-        let is_source = self.origin.name() == Some(SOURCE_CHECK);
+        let is_source = *self.id == *SOURCE_CHECK;
         Self { incarnation: (!is_source).then_some((instance.lease, instance.registered_at)), ..self }
     }
 }
@@ -152,10 +163,9 @@ pub struct Conclusion {
     pub(super) target: TargetId,
     pub(super) plan: Arc<Plan>,
     pub found: Found,
-    /// For the node's log, also if it has made a strict check fail.
+    /// For the node's log, also if it has made a required check fail.
     pub obstacle: Option<Obstacle>,
-    /// None if the verdict is the business of another node.
-    pub(super) streak: Option<Streak>,
+    pub(super) streak: Streak,
     /// Whether the last two results have the same fault.
     pub(super) repeats_fault: bool,
 }
@@ -188,12 +198,11 @@ pub(super) struct Target {
     /// What this node has last found itself.
     own: Option<Found>,
     contradictions: u8,
-    /// Set if the check is not in this node's share, and only guards a lease.
-    pub(super) guest_until: Option<Ms>,
 }
 
 impl Target {
-    pub(super) fn new(key: Key, Wanted { origin, plan, standing, is_urgent, incarnation }: Wanted, now: Ms) -> Self {
+    pub(super) fn new(key: Key, wanted: Wanted, now: Ms) -> Self {
+        let Wanted { id, version, plan, standing, is_urgent, incarnation } = wanted;
         // Spreads the checks over their interval. All nodes choose the same times, so a handover postpones no check.
         // But the passes that admit an instance must be whole intervals apart.
         let phase = if is_urgent && plan.needed.passes > 1 { now } else { hash(1, &key.0, key.1.name()) };
@@ -202,7 +211,7 @@ impl Target {
             START_MS_MAX + if standing == Standing::New { now } else { registered_at.0.min(now) }
         });
         let mut target = Self {
-            check: CheckId { key, origin },
+            check: CheckId { key, id, version },
             plan: Arc::new(plan),
             history: History::default(),
             standing,
@@ -219,7 +228,6 @@ impl Target {
             taken_by: None,
             own: None,
             contradictions: 0,
-            guest_until: None,
         };
         let awaits_pass = standing == Standing::Hanging && now < target.starts_until;
         if !is_urgent && !awaits_pass {
@@ -273,7 +281,7 @@ impl Target {
     /// Whether a source has refused the connection, and is still offered. That is no lost answer, so the next round need
     /// not wait. The client of any other check has chosen how long a failure must last.
     fn needs_confirmation(&self) -> bool {
-        self.check.name() == Some(SOURCE_CHECK)
+        self.check.is_source()
             && matches!(self.last, Some(Ok(finding)) if finding.fault() == Some(Fault::NotListening))
             && self.history.streak.in_a_row() < self.plan.needed.failures
     }
@@ -299,7 +307,7 @@ impl Target {
     /// `checks` is how many the node has.
     pub(super) fn conclude(&mut self, id: TargetId, opinion: Opinion, at: WallTime, checks: usize) -> Conclusion {
         let found = opinion.found.or_else(|obstacle| judge_obstacle(&self.plan, obstacle));
-        let passes = found.is_ok_and(|it| it.result < self.plan.rigor.failure() && it.response_ms.is_some());
+        let passes = found.is_ok_and(|it| it.result != Verdict::Error && it.response_ms.is_some());
         if passes || self.due >= self.regular_due {
             self.history.count(found);
         }
@@ -323,7 +331,7 @@ impl Target {
             plan: self.plan.clone(),
             found,
             obstacle: opinion.found.err(),
-            streak: self.guest_until.is_none().then_some(streak),
+            streak,
             repeats_fault,
         }
     }

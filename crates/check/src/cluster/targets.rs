@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rollcall_registry::{LeaseId, Subject, TenantId};
+use rollcall_registry::{Subject, TenantId};
 use smallvec::SmallVec;
 
 use super::Ms;
-use super::target::{CheckId, Key, Origin, Target, TargetId, Wanted};
+use super::target::{CheckId, Key, Target, TargetId, Wanted};
 
 /// At the shortest interval, this is far more than a node can check.
 pub const TARGETS_MAX: usize = 100_000;
@@ -29,9 +29,7 @@ struct TenantTargets {
 pub struct Targets {
     /// With their places in `alarms`.
     by_id: BTreeMap<TargetId, (Box<Target>, Option<Ms>)>,
-    /// The node's share.
     tenants: BTreeMap<TenantId, TenantTargets>,
-    guests: BTreeMap<LeaseId, TargetId>,
     alarms: BTreeSet<(Ms, TargetId)>,
     last_id: TargetId,
     max: usize,
@@ -43,13 +41,13 @@ pub struct Targets {
 
 impl Targets {
     pub(super) fn new(max: usize) -> Self {
-        let (by_id, tenants, guests, alarms) = Default::default();
-        Self { by_id, tenants, guests, alarms, last_id: 0, max, scan: 0, refused: 0 }
+        let (by_id, tenants, alarms) = Default::default();
+        Self { by_id, tenants, alarms, last_id: 0, max, scan: 0, refused: 0 }
     }
 
     /// The size of the node's share.
     pub fn count(&self) -> usize {
-        self.by_id.len() - self.guests.len()
+        self.by_id.len()
     }
 
     /// Whether a refused check would have room now.
@@ -57,23 +55,22 @@ impl Targets {
         self.refused > 0 && self.count() < self.max
     }
 
-    /// Sets all checks of an instance or machine. One whose origin and plan are still the same keeps its results.
+    /// Sets all checks of an instance or machine. One whose version and plan are still the same keeps its results.
     pub fn set(&mut self, key: (TenantId, Subject), mut wanted: Vec<Wanted>, now: Ms) -> Insertion {
         let (mut ids, key, refused) = (self.take(&key), Key::new(key), self.refused);
         let is_same =
-            |target: &Target, wanted: &Wanted| target.check.origin == wanted.origin && *target.plan == wanted.plan;
+            |target: &Target, wanted: &Wanted| wanted.is_version(&target.check) && *target.plan == wanted.plan;
         ids.retain(|id| {
             let is_kept = wanted.iter().any(|wanted| is_same(&self.by_id[id].0, wanted));
             if !is_kept {
                 // A changed check has the state of the former one until its first result.
-                let name = self.by_id[id].0.check.name();
-                wanted.iter_mut().for_each(|it| it.is_urgent |= name.is_some() && it.origin.name() == name);
+                wanted.iter_mut().for_each(|it| it.is_urgent |= it.id == self.by_id[id].0.check.id);
                 self.drop_target(*id);
             }
             is_kept
         });
         for wanted in wanted {
-            if let Some(kept) = ids.iter().copied().find(|id| self.by_id[id].0.check.origin == wanted.origin) {
+            if let Some(kept) = ids.iter().copied().find(|id| wanted.is_version(&self.by_id[id].0.check)) {
                 self.keep(kept, &wanted, now);
             } else if self.make_room(&key.0, ids.len()) {
                 ids.push(self.add(Target::new(key.clone(), wanted, now)));
@@ -152,44 +149,11 @@ impl Targets {
         stale.iter().for_each(|key| self.remove(key));
     }
 
-    /// The guest for a lease, which stays until `until`. None if it is new and `new` makes none.
-    pub(super) fn guest(
-        &mut self,
-        lease: LeaseId,
-        until: Ms,
-        new: impl FnOnce() -> Option<Target>,
-    ) -> Option<&Target> {
-        let id = match self.guests.get(&lease) {
-            Some(id) => *id,
-            None => self.add(new()?),
-        };
-        self.guests.insert(lease, id);
-        let target = self.get(id)?;
-        target.guest_until = Some(until);
-        Some(target)
-    }
-
-    pub(super) fn has_guest(&self, lease: LeaseId) -> bool {
-        self.guests.contains_key(&lease)
-    }
-
-    pub fn remove_guest(&mut self, lease: LeaseId) {
-        if let Some(id) = self.guests.remove(&lease) {
-            self.drop_target(id);
-        }
-    }
-
-    /// The next target whose alarm has come. A guest whose time is over leaves instead.
+    /// The next target whose alarm has come.
     pub(super) fn next_alarm(&mut self, now: Ms) -> Option<TargetId> {
-        loop {
-            let (_, id) = *self.alarms.first().filter(|(at, _)| *at <= now)?;
-            self.set_alarm(id, None);
-            let target = &self.by_id[&id].0;
-            match (&target.check.origin, target.guest_until) {
-                (Origin::Registration(lease), Some(until)) if until < now => self.remove_guest(*lease),
-                _ => return Some(id),
-            }
-        }
+        let (_, id) = *self.alarms.first().filter(|(at, _)| *at <= now)?;
+        self.set_alarm(id, None);
+        Some(id)
     }
 
     pub(super) fn set_alarm(&mut self, id: TargetId, at: Option<Ms>) {
@@ -204,10 +168,9 @@ impl Targets {
         self.by_id.get_mut(&id).map(|(target, _)| &mut **target)
     }
 
-    /// Only in the node's share.
     pub(super) fn find(&self, check: &CheckId) -> Option<&Target> {
         let (ids, _) = self.tenants.get(&check.key.0)?.by_key.get(&check.key)?;
-        ids.iter().map(|id| &*self.by_id[id].0).find(|target| target.check.origin == check.origin)
+        ids.iter().map(|id| &*self.by_id[id].0).find(|target| target.check == *check)
     }
 
     pub(super) fn all(&mut self) -> impl Iterator<Item = (TargetId, &mut Target)> {
@@ -225,9 +188,8 @@ mod tests {
     fn set(targets: &mut Targets, tenant: &str, checks: &[(&str, u64)], now: Ms) -> Insertion {
         let wanted = checks.iter().map(|&(id, version)| {
             let definition = definition(id, 1_000).into();
-            let check =
-                Check { definition, version, state: CheckState::Passing, output: "".into(), since: WallTime(0) };
-            Wanted::named(&check, plan_of(&check))
+            let check = Check { version, ..Check::new(definition, CheckState::Passing, "", WallTime(0)) };
+            Wanted::new(&check, plan_of(&check))
         });
         targets.set((TenantId::parse(tenant).unwrap(), Subject::Machine("m".into())), wanted.collect(), now)
     }

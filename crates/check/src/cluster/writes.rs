@@ -4,11 +4,11 @@ use rollcall_api::CheckType;
 use rollcall_registry::health::checks::cut_output;
 use rollcall_registry::{
     Basis, Check, CheckState, ClusterTime, Command, HealthChange, LeaseId, LeaseSet, State, Subject, TenantId,
-    Unanswered, UnansweredCheck, Verdict,
+    Unanswered, Verdict,
 };
 
-use super::target::{CheckId, Conclusion, Origin};
-use crate::finding::{Evidence, Fault, Finding};
+use super::target::{CheckId, Conclusion};
+use crate::finding::{Evidence, Fault, Finding, Obstacle};
 use crate::plan::Plan;
 
 /// How much longer than its timeout a round takes to confirm silence.
@@ -17,27 +17,55 @@ const CONFIRMATION_MS: u32 = 2_000;
 /// Leaves time for a few attempts to stop a removal. Until then, a result may still come.
 const REMOVAL_LEAD_MS: u64 = 5_000;
 
-/// A renewal of the lease, and a new verdict.
+/// A renewal of the lease, and a new state of the check.
 pub fn commands(state: &State, conclusion: &Conclusion) -> [Option<Command>; 2] {
     let Conclusion { check, plan, found, .. } = conclusion;
-    let has_failed = found.is_ok_and(|finding| finding.result == plan.rigor.failure());
-    let basis = match Evidence::of(found) {
-        Evidence::Silence if has_failed => Basis::Silence,
-        Evidence::Obstacle if has_failed => Basis::Obstacle,
-        _ => Basis::Answer,
-    };
-    let writer = Writer { state, conclusion, basis };
-    match &check.origin {
-        Origin::Registration(lease) => {
-            let renew =
-                || Command::Renew { tenant: check.key.0.clone(), leases: LeaseSet::new(vec![*lease]), by: None };
-            [found.is_ok_and(|it| plan.renews_after(it.result)).then(renew), writer.of_registration(*lease)]
-        }
-        Origin::Named { id, version } => [None, writer.of_named(id, *version)],
-    }
+    // A degraded server has answered, and has too much to do. It must not lose its lease for that.
+    let renews = plan.renews && found.is_ok_and(|finding| finding.result != Verdict::Error);
+    let leases = || LeaseSet::new(vec![LeaseId(check.version)]);
+    let renewal = renews.then(|| Command::Renew { tenant: check.key.0.clone(), leases: leases(), by: None });
+    [renewal, new_state(state, conclusion)]
 }
 
-/// Gives a named check a state at once.
+/// None unless the results contradict the check's state, or that state has another cause now.
+fn new_state(state: &State, conclusion: &Conclusion) -> Option<Command> {
+    let Conclusion { check: id, plan, found, streak, repeats_fault, .. } = conclusion;
+    let check = state.check(&id.key.0, &id.key.1, &id.id).filter(|check| check.version == id.version)?;
+    let verdict = found.map_or_else(Obstacle::verdict, |finding| finding.result);
+    let basis = match Evidence::of(found) {
+        Evidence::Silence if verdict == Verdict::Error => Basis::Silence,
+        Evidence::Obstacle if verdict == Verdict::Error => Basis::Obstacle,
+        _ => Basis::Answer,
+    };
+    let is_same = check.state == verdict.into();
+    let output = match found {
+        Ok(finding) if !check.is_unnamed() => {
+            // Causes that alternate must not take a revision in each interval. Without any, no removal begins.
+            let has_news = verdict != Verdict::Healthy && (*repeats_fault || check.output.is_empty());
+            // A stored output may lack the target. That alone must not change each failing instance.
+            let text = output(plan, finding);
+            let keeps_output = is_same && (!has_news || *check.output == text);
+            if keeps_output { Box::from(&*check.output) } else { cut_output(&(text + &target(plan, finding))) }
+        }
+        _ => Box::default(),
+    };
+    // Protection may hold a failure back, so the check may not show what was written last.
+    let (written, written_basis) = state.last_result(&id.key.0, &id.key.1, &check);
+    let has_other_cause = is_same && *check.output != *output || written == verdict.into() && written_basis != basis;
+    (has_other_cause || streak.verdict(written.verdict(), plan.needed) == Some(verdict)).then(|| match basis {
+        Basis::Answer => observe(&id.key, &check, verdict.into(), &output),
+        // By then, all like checks that fell silent at the same moment have their result too.
+        _ => unanswered(id, output, basis, plan.interval_ms + plan.timeout_ms + CONFIRMATION_MS),
+    })
+}
+
+fn unanswered(check: &CheckId, output: Box<str>, basis: Basis, wait_ms: u32) -> Command {
+    let CheckId { key, id, version } = check.clone();
+    let finding = Box::new(Unanswered { id, version, state: CheckState::Critical, output, basis, wait_ms });
+    Command::Unanswered { tenant: key.0.clone(), subject: key.1.clone(), finding }
+}
+
+/// Gives a check a state at once.
 pub fn observe((tenant, subject): &(TenantId, Subject), check: &Check, state: CheckState, output: &str) -> Command {
     let change =
         HealthChange::Observe { id: check.id().into(), version: check.version, state, output: output.into() };
@@ -46,89 +74,10 @@ pub fn observe((tenant, subject): &(TenantId, Subject), check: &Check, state: Ch
 
 /// Keeps a check that cannot be repeated from removing its instance, which may have recovered (P18). The next failure
 /// starts that time anew.
-pub fn suspend_removal(state: &State, now: ClusterTime, CheckId { key, origin }: &CheckId) -> Option<Command> {
-    let (Origin::Named { id, version }, (tenant, subject)) = (origin, &**key) else { return None };
-    let is_near = state.removal_time(tenant, subject, id)? <= now.plus_ms(REMOVAL_LEAD_MS);
-    is_near.then(|| {
-        let output = "the check has failed, and the nodes could not repeat it in time".into();
-        let check = UnansweredCheck::Named { id: id.clone(), version: *version, output };
-        let finding = Box::new(Unanswered { check, basis: Basis::Obstacle, wait_ms: 0 });
-        Command::Unanswered { tenant: tenant.clone(), subject: subject.clone(), finding }
-    })
-}
-
-struct Writer<'a> {
-    state: &'a State,
-    conclusion: &'a Conclusion,
-    basis: Basis,
-}
-
-impl Writer<'_> {
-    /// The verdict to write, if the results contradict the last one or have another basis.
-    fn verdict(&self, shown: Option<Verdict>) -> Option<Verdict> {
-        let Conclusion { check, plan, found, streak, .. } = self.conclusion;
-        let basis = self.state.check_basis(&check.key.0, &check.key.1, check.name());
-        // Protection may hold a failure back.
-        let written = if basis == Basis::Answer { shown } else { Some(plan.rigor.failure()) };
-        let has_other_basis = basis != self.basis && found.is_ok_and(|finding| Some(finding.result) == written);
-        (*streak)?.verdict(written, plan.needed).or(written.filter(|_| has_other_basis))
-    }
-
-    fn unanswered(&self, check: UnansweredCheck) -> Command {
-        let ((tenant, subject), plan) = (&*self.conclusion.check.key, &self.conclusion.plan);
-        // By then, all like checks that fell silent at the same moment have their result too.
-        let wait_ms = plan.interval_ms + plan.timeout_ms + CONFIRMATION_MS;
-        let finding = Box::new(Unanswered { check, basis: self.basis, wait_ms });
-        Command::Unanswered { tenant: tenant.clone(), subject: subject.clone(), finding }
-    }
-
-    fn of_registration(&self, lease: LeaseId) -> Option<Command> {
-        let instance = self.state.holder(lease).filter(|instance| instance.lease == lease)?;
-        let shown = instance.rare.observed().map(|observed| observed.verdict);
-        let (verdict, (tenant, id)) = (self.verdict(shown)?, instance.key());
-        if self.basis != Basis::Answer {
-            return Some(self.unanswered(UnansweredCheck::Registration { lease, verdict }));
-        }
-        Some(Command::Observe { tenant, id, lease, verdict })
-    }
-
-    fn of_named(&self, id: &str, version: u64) -> Option<Command> {
-        let Conclusion { check: CheckId { key, .. }, plan, found, repeats_fault, .. } = self.conclusion;
-        let check = self.state.check(&key.0, &key.1, id).filter(|check| check.version == version)?;
-        let finding = found.ok()?;
-        let (shown, state) = (to_verdict(check.state), to_state(finding.result));
-        // Causes that alternate must not take a revision in each interval. Without any, no removal begins.
-        let has_news = state != CheckState::Passing && (*repeats_fault || check.output.is_empty());
-        // A stored output may lack the target. That alone must not change each failing instance.
-        let text = output(plan, &finding);
-        let keeps_output = check.state == state && (!has_news || *check.output == text);
-        let output =
-            if keeps_output { Box::from(&*check.output) } else { cut_output(&(text + &target(plan, &finding))) };
-        let has_other_cause = check.state == state && *check.output != *output;
-        (has_other_cause || self.verdict(shown).is_some()).then(|| match self.basis {
-            Basis::Answer => observe(key, check, state, &output),
-            Basis::Silence | Basis::Obstacle => {
-                self.unanswered(UnansweredCheck::Named { id: id.into(), version, output })
-            }
-        })
-    }
-}
-
-fn to_verdict(state: CheckState) -> Option<Verdict> {
-    match state {
-        CheckState::Unchecked | CheckState::Expired => None,
-        CheckState::Passing => Some(Verdict::Healthy),
-        CheckState::Warning => Some(Verdict::Degraded),
-        CheckState::Critical => Some(Verdict::Error),
-    }
-}
-
-fn to_state(result: Verdict) -> CheckState {
-    match result {
-        Verdict::Healthy => CheckState::Passing,
-        Verdict::Degraded => CheckState::Warning,
-        _ => CheckState::Critical,
-    }
+pub fn suspend_removal(state: &State, now: ClusterTime, check: &CheckId) -> Option<Command> {
+    let is_near = state.removal_time(&check.key.0, &check.key.1, &check.id)? <= now.plus_ms(REMOVAL_LEAD_MS);
+    let output = "the check has failed, and the nodes could not repeat it in time";
+    is_near.then(|| unanswered(check, output.into(), Basis::Obstacle, 0))
 }
 
 fn output(plan: &Plan, finding: &Finding) -> String {

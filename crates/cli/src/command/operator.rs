@@ -133,7 +133,7 @@ pub(super) async fn checks(global: &Global, args: Checks) -> Result<(), Failure>
             CheckScope::Asked => "instances whose registration asks for it",
             CheckScope::All => "all instances whose URL can be checked",
         };
-        let mut pairs = vec![
+        let pairs = [
             ("checked", checked.to_owned()),
             (
                 "every",
@@ -144,13 +144,6 @@ pub(super) async fn checks(global: &Global, args: Checks) -> Result<(), Failure>
             ("chosen by", if *default { "nobody: the default" } else { "an operator" }.to_owned()),
             ("this node", if *enabled { "checks its share" } else { "checks nothing: checks = off" }.to_owned()),
         ];
-        pairs.extend(report.taken_out.map(|count| {
-            let instances = if count == 1 { "instance" } else { "instances" };
-            (
-                "taken out",
-                format!("{count} {instances} with named checks: `error` until checks run again, but not removed"),
-            )
-        }));
         output::fields(&pairs)
     })
 }

@@ -56,7 +56,7 @@ fn json_output_is_the_whole_response() {
         ("register --mcp http://a", registered, ""),
         ("maintenance list", json!({"orders": [orders], "revision": 3}), ""),
         ("drain web-1", with(orders, json!({"changed": true, "revision": 3})), ""),
-        ("checks show", json!({"scope": "none", "default": false, "enabled": true, "taken_out": 2}), ""),
+        ("checks show", json!({"scope": "none", "default": false, "enabled": true}), ""),
         ("token create --role admin --tenant default", issued.clone(), ""),
         ("token rotate 1", issued, ""),
         ("token list", json!({"tokens": [token]}), ""),

@@ -122,7 +122,8 @@ fn is_heartbeat(command: &Command, state: &State, is_full: bool) -> bool {
             let HealthChange::Report { id, state: result, output } = change else { return false };
             // The reports about a machine have no lines.
             let Subject::Instance(instance) = subject else { return true };
-            let mut checks = state.named(tenant, instance, None).into_iter().flat_map(|known| known.rare.checks());
+            let mut checks =
+                state.named(tenant, instance, None).into_iter().flat_map(|known| known.rare.named_checks());
             !is_full || checks.any(|check| check.id() == &**id && !check.is_changed_by(*result, output))
         }
         _ => false,

@@ -101,8 +101,6 @@ impl AuditRecord {
             | Command::Tenancy(TenancyCommand::AdoptRules)
             | Command::Unanswered { .. }
             | Command::StoreKeys(_)
-            | Command::Observe { .. }
-            | Command::ForgetObserved { .. }
             | Command::JoinToken(JoinTokenCommand::Spend(_))
             | Command::AccessToken(AccessTokenCommand::Used { .. }) => return None,
         };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use rollcall_check::attempt;
-use rollcall_check::cluster::{self, Attempt, CheckId, Conclusion, Member, Ms, Origin, Prober, Reply, Request};
+use rollcall_check::cluster::{self, Attempt, CheckId, Conclusion, Member, Ms, Prober, Reply, Request};
 use rollcall_check::finding::{Found, Obstacle};
 use rollcall_check::plan::Plan;
 use rollcall_registry::Verdict;
@@ -14,7 +14,7 @@ use tokio::task::{JoinSet, yield_now};
 use tokio::time::Instant;
 
 use super::share::{ProberTracker, Probers};
-use super::{Checker, READ_BATCH, REFRESH_INTERVAL, SUBMIT_TIMEOUT, Shared, TICK, allows_checks, ticks};
+use super::{Checker, READ_BATCH, REFRESH_INTERVAL, SUBMIT_TIMEOUT, Shared, TICK, ticks};
 use crate::members;
 use crate::metrics::CheckLabels;
 use crate::time::wall;
@@ -38,19 +38,8 @@ impl Checker {
 }
 
 impl Shared {
-    fn current_plan(&self, CheckId { key, origin }: &CheckId) -> Option<Plan> {
-        let registry = self.replica.registry();
-        let setting = registry.read(|state| state.tenant_settings().checks(&key.0));
-        match origin {
-            Origin::Registration(lease) => {
-                let instance =
-                    registry.read(|state| state.holder(*lease).filter(|it| it.lease == *lease).cloned())?;
-                Plan::for_instance(&instance, setting)
-            }
-            Origin::Named { id, version } => {
-                self.named_check(key, id).filter(|(check, _)| check.version == *version && allows_checks(setting))?.1
-            }
-        }
+    fn current_plan(&self, CheckId { key, id, version }: &CheckId) -> Option<Plan> {
+        self.current_check(key, id).filter(|it| it.check.version == *version && it.is_allowed)?.plan
     }
 
     /// Keeps the list of live nodes up to date.
@@ -169,7 +158,8 @@ impl Shared {
             && self.submit(verdict).await.is_ok()
         {
             self.metrics.verdicts.inc();
-            let ((tenant, subject), check) = (&*conclusion.check.key, conclusion.check.name());
+            let ((tenant, subject), check) =
+                (&*conclusion.check.key, Some(&*conclusion.check.id).filter(|id| !id.is_empty()));
             let verdict = conclusion.found.map_or_else(Obstacle::verdict, |finding| finding.result);
             let obstacle = conclusion.obstacle.map(Obstacle::reason);
             tracing::info!(%tenant, id = %subject.name(), check, %verdict, obstacle, "checks changed a verdict");

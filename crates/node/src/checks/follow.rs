@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use rollcall_check::cluster::{Insertion, TARGETS_MAX, Wanted};
+use rollcall_check::ProbeHeaders;
+use rollcall_check::cluster::{Insertion, TARGETS_MAX, Wanted, observe};
 use rollcall_check::plan::Plan;
-use rollcall_registry::{Command, Instance, Subject, TenantChecks, TenantId};
+use rollcall_registry::{Basis, Check, CheckState, Command, Instance, Subject, TenantChecks, TenantId};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -22,8 +23,19 @@ const REMOVALS_MAX: usize = 10_000;
 /// When to scan the registry again after a removal failed, or after room for more targets appeared.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
+const NO_TARGET: &str = "the nodes cannot run this check: a path needs an instance with an http or https url";
+
+/// A check as the registry has it now.
+pub(super) struct CurrentCheck {
+    pub(super) check: Check,
+    pub(super) plan: Option<Plan>,
+    /// Whether its tenant has checks on.
+    pub(super) is_allowed: bool,
+    basis: Basis,
+}
+
 /// How far the schedule follows the registry.
-pub(super) struct Progress {
+struct Progress {
     /// None if the whole registry must be scanned.
     position: Option<HistoryCursor>,
     probers: Probers,
@@ -33,8 +45,8 @@ pub(super) struct Progress {
     has_checks_on: bool,
     settings_read_at: Instant,
     /// The machines as last read.
-    pub(super) machines: HashSet<(TenantId, Box<str>)>,
-    pub(super) machines_fingerprint: Option<u128>,
+    machines: HashSet<(TenantId, Box<str>)>,
+    machines_fingerprint: Option<u128>,
     /// These remove the verdicts of checks that no longer run.
     removals: VecDeque<Command>,
     retry_at: Option<Instant>,
@@ -42,10 +54,6 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub(super) fn may_check(&self, tenant: &TenantId) -> bool {
-        self.has_checks_on && allows_checks(self.setting(tenant))
-    }
-
     fn setting(&self, tenant: &TenantId) -> Option<TenantChecks> {
         self.tenants.binary_search_by(|(known, _)| known.cmp(tenant)).ok().map(|index| self.tenants[index].1)
     }
@@ -170,7 +178,7 @@ impl Shared {
     }
 
     /// Reads the whole registry in parts. The caller must then apply the changes after the returned cursor.
-    pub(super) async fn visit_instances(&self, mut visit: impl FnMut(&Arc<Instance>)) -> HistoryCursor {
+    async fn visit_instances(&self, mut visit: impl FnMut(&Arc<Instance>)) -> HistoryCursor {
         let registry = self.replica.registry();
         let (cursor, mut after) = (registry.read(HistoryCursor::at_end), None);
         loop {
@@ -184,7 +192,7 @@ impl Shared {
     }
 
     /// Whether the instance or machine of this name is in this node's share.
-    pub(super) fn is_own(&self, progress: &Progress, tenant: &TenantId, name: &str) -> bool {
+    fn is_own(&self, progress: &Progress, tenant: &TenantId, name: &str) -> bool {
         let prober = share::prober(&progress.probers, tenant, name);
         prober.is_some_and(|prober| prober.node_id == self.replica.node_id())
     }
@@ -194,22 +202,84 @@ impl Shared {
         if !self.is_own(progress, &instance.tenant, instance.id()) {
             return self.remove_target(instance);
         }
-        let plan =
-            Plan::for_instance(instance, progress.setting(&instance.tenant)).filter(|_| progress.has_checks_on);
-        if plan.is_none() && instance.rare.observed().is_some() {
-            let (tenant, id) = instance.key();
-            self.queue_removal(progress, Command::ForgetObserved { tenant, id, lease: instance.lease });
-        }
-        if plan.is_none() && instance.rare.checks().is_empty() {
+        let is_asked = Plan::for_instance(instance, progress.setting(&instance.tenant)).is_some();
+        if !is_asked && instance.rare.checks().is_empty() {
             return self.remove_target(instance);
         }
-        let own = plan.map(|plan| Wanted::of_registration(instance, plan));
-        let key = key_of(instance);
-        let named = self.named_targets(progress, &key, instance.rare.checks());
-        self.set_targets(progress, key, own.into_iter().chain(named).map(|it| it.awaiting(instance)).collect());
+        let (key, unnamed) = (key_of(instance), instance.unnamed_check());
+        let wanted = self.wanted(progress, &key, [&unnamed].into_iter().chain(instance.rare.named_checks()));
+        self.set_targets(progress, key, wanted.into_iter().map(|it| it.awaiting(instance)).collect());
     }
 
-    pub(super) fn set_targets(&self, progress: &mut Progress, key: (TenantId, Subject), wanted: Vec<Wanted>) {
+    /// Reads all at one moment, because a new secret must not go to an old URL.
+    pub(super) fn current_check(&self, (tenant, subject): &(TenantId, Subject), id: &str) -> Option<CurrentCheck> {
+        let (check, basis, instance, headers, setting) = self.replica.registry().read(|state| {
+            let check = state.check(tenant, subject, id)?;
+            let (_, basis) = state.last_result(tenant, subject, &check);
+            let instance = if let Subject::Instance(id) = subject { state.named(tenant, id, None) } else { None };
+            let headers = state.check_secret(tenant, subject, id).map(|it| ProbeHeaders::from_text(it.expose()));
+            Some((check, basis, instance.cloned(), headers, state.tenant_settings().checks(tenant)))
+        })?;
+        let plan = Plan::of(&check, instance.as_deref(), setting, headers.unwrap_or_default());
+        Some(CurrentCheck { check, plan, is_allowed: allows_checks(setting), basis })
+    }
+
+    /// The checks to schedule for an instance or machine of this node's share. The others lose their last result,
+    /// which would otherwise judge the instance for ever (P16).
+    fn wanted<'a>(
+        &self,
+        progress: &mut Progress,
+        key: &(TenantId, Subject),
+        checks: impl Iterator<Item = &'a Check>,
+    ) -> Vec<Wanted> {
+        let mut wanted = Vec::new();
+        // `checks` may be from the history.
+        let by_nodes = checks.filter(|check| check.definition.is_run_by_nodes());
+        for CurrentCheck { check, plan, is_allowed, basis } in
+            by_nodes.filter_map(|it| self.current_check(key, it.id()))
+        {
+            let is_on = is_allowed && progress.has_checks_on;
+            let (state, output) = match plan {
+                Some(plan) if is_on => {
+                    wanted.push(Wanted::new(&check, plan));
+                    continue;
+                }
+                _ if check.is_unnamed() => (CheckState::NotRun, ""),
+                None if is_on => (CheckState::Unchecked, NO_TARGET),
+                _ => self.result_while_off(),
+            };
+            if check.is_changed_by(state, output) || basis != Basis::Answer {
+                self.queue_removal(progress, observe(key, &check, state, output));
+            }
+        }
+        wanted
+    }
+
+    /// Updates the schedule if a machine has changed. The history does not have these changes.
+    async fn sync_machines(&self, progress: &mut Progress) {
+        let changed = self.replica.registry().read(|state| {
+            let fingerprint = state.machines_fingerprint();
+            (progress.machines_fingerprint.replace(fingerprint) != Some(fingerprint))
+                .then(|| state.machines().map(|machine| (machine.tenant.clone(), machine.name.clone())).collect())
+        });
+        let Some(current) = changed else { return };
+        let mut machines = std::mem::replace(&mut progress.machines, current);
+        machines.extend(progress.machines.iter().cloned());
+        for (n, (tenant, name)) in (1..).zip(machines) {
+            let is_own = self.is_own(progress, &tenant, &name);
+            let checks = self.replica.registry().read(|state| {
+                state.machine(&tenant, &name).filter(|_| is_own).map(|machine| machine.checks().to_vec())
+            });
+            let key = (tenant, Subject::Machine(name));
+            let wanted = self.wanted(progress, &key, checks.iter().flatten());
+            self.set_targets(progress, key, wanted);
+            if n % READ_BATCH == 0 {
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    fn set_targets(&self, progress: &mut Progress, key: (TenantId, Subject), wanted: Vec<Wanted>) {
         if self.with_prober(|prober, now| prober.targets.set(key, wanted, now)) == Insertion::Full {
             self.metrics.refused.inc();
             if !std::mem::replace(&mut progress.is_full, true) {
@@ -221,7 +291,7 @@ impl Shared {
         }
     }
 
-    pub(super) fn queue_removal(&self, progress: &mut Progress, command: Command) {
+    fn queue_removal(&self, progress: &mut Progress, command: Command) {
         if progress.removals.len() < REMOVALS_MAX {
             progress.removals.push_back(command);
         } else {

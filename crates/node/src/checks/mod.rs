@@ -2,18 +2,15 @@
 //!
 //! `rollcall_check` runs a check and has all rules. This module gives it the registry, the peers and the time.
 //!
-//! Each node has a [`share`] of the checks, which [`follow`] and [`named`] take from the registry. [`drive`] runs them,
-//! and [`report`] shows them. The leader also has a [`guard`] for the leases that checks renew. Protocols use the same
-//! rules to read documents ([`fetch`]) and to resolve names ([`hosts`]). One named check also keeps a registration
-//! current: [`source`]. [`name_servers`] warns if look-ups fail.
+//! Each node has a [`share`] of the checks, which [`follow`] takes from the registry. [`drive`] runs them, and [`report`]
+//! shows them. Protocols use the same rules to read documents ([`fetch`]) and to resolve names ([`hosts`]). One named
+//! check also keeps a registration current: [`source`]. [`name_servers`] warns if look-ups fail.
 
 mod drive;
 mod fetch;
 mod follow;
-mod guard;
 mod hosts;
 mod name_servers;
-mod named;
 mod report;
 mod share;
 mod source;
@@ -38,17 +35,17 @@ use rollcall_names::NameServerTrouble;
 use rollcall_net::files::FileBudget;
 use rollcall_net::log_limit::LogLimiter;
 use rollcall_net::tls;
-use rollcall_registry::{CheckScope, ClusterTime, Command, FEATURE_LEVEL_MIN, Outcome, TenantChecks};
+use rollcall_registry::{CheckScope, CheckState, Command, FEATURE_LEVEL_MIN, NewCheck, Outcome, TenantChecks};
 use rollcall_replica::{Replica, SubmitError};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::caller::Caller;
 use crate::metrics::CheckMetrics;
 use crate::node::Node;
 use crate::time::wall;
 pub use fetch::Reading;
-use guard::LeaseWatch;
 use hosts::Hosts;
 use share::Probers;
 use source::Follower;
@@ -71,6 +68,16 @@ impl Node {
     /// the address behind it. None if the node may make the check, or if only a DNS query could tell.
     pub fn check_obstacle(&self, health_check: &HealthCheck, url: &str) -> Option<String> {
         plan::obstacle(&self.cluster_checks(), health_check, url)
+    }
+
+    /// While checks are off, a new one does not count either.
+    pub(crate) fn switch_off_if_needed(&self, by: &Caller, checks: &mut [NewCheck]) {
+        let by_nodes = checks.iter_mut().filter(|check| check.definition.is_run_by_nodes());
+        let is_off = || !self.cluster_checks().enabled || !allows_checks(self.read(by, |view| view.checks()));
+        for check in by_nodes.filter(|_| is_off()) {
+            let (state, output) = self.running(by).checker.0.result_while_off();
+            (check.first, check.output) = (state, output.into());
+        }
     }
 
     /// A node whose checks are off leaves them to the others.
@@ -116,8 +123,6 @@ struct Shared {
 impl Checker {
     pub(crate) fn new(replica: Replica, config: CheckConfig, files: FileBudget, metrics: CheckMetrics) -> Self {
         let CheckConfig { enabled, allowed, ca } = config;
-        // Until the guard knows the leases.
-        replica.limit_expiry(ClusterTime(0));
         let ca = ca.map(|ca| -> Authorities {
             Arc::new(move || {
                 tls::authorities(&ca).inspect_err(|error| tracing::warn!(%error, "cannot read check_ca")).ok()
@@ -141,11 +146,6 @@ impl Checker {
             started_at: Instant::now(),
             started_at_ms: wall().0,
         }))
-    }
-
-    /// Guards the leases that checks renew until `stop`. Without this, the node expires no lease.
-    pub(crate) async fn guard_leases(self, stop: CancellationToken) {
-        stop.run_until_cancelled(keep_running(|| LeaseWatch::new(self.0.clone()).run())).await;
     }
 
     /// Runs until `stop`. Each part has its own task, so that a long scan does not look like a frozen node.
@@ -189,6 +189,11 @@ impl Shared {
     fn is_current(&self) -> bool {
         let may_write = self.replica.feature_level() >= FEATURE_LEVEL_MIN;
         may_write && !self.replica.is_leaderless() && !self.probers.read().is_empty()
+    }
+
+    /// The state and the output of a named check while checks are off.
+    fn result_while_off(&self) -> (CheckState, &'static str) {
+        (CheckState::Passing, "")
     }
 
     async fn submit(&self, command: Command) -> Result<(), SubmitError> {

@@ -1,18 +1,17 @@
 //! Shows checks and their results to clients, and their problems to operators.
 
-use rollcall_api::{self as api, CheckDetails, CheckObstacle, CheckResult, InstanceCheck, build};
+use rollcall_api::{CheckDetails, CheckObstacle, CheckResult, InstanceCheck, build};
 use rollcall_check::ProbeHeaders;
-use rollcall_check::cluster::{CheckId, Key, Origin, PastResult, Survey};
+use rollcall_check::cluster::{CheckId, PastResult, Survey};
 use rollcall_check::finding::{self, round_score};
-use rollcall_check::plan::{Plan, Rigor};
+use rollcall_check::plan::Plan;
 use rollcall_net::Warning;
-use rollcall_registry::{
-    Check, CheckSource, CheckState, Instance, InstanceId, LeaseId, Lifetime, Subject, TenantChecks, TenantId,
-};
+use rollcall_registry::health::checks::UNNAMED_CHECK;
+use rollcall_registry::{Check, CheckSource, Instance, InstanceId, LeaseId, Lifetime, TenantChecks, TenantId};
 use rollcall_replica::NodeId;
 
-use super::{Checker, allows_checks, named, share};
-use crate::api_types::to_api_verdict;
+use super::{Checker, allows_checks, share};
+use crate::api_types::{to_api_state, to_api_verdict};
 use crate::time::rfc3339;
 
 /// What the read of a single instance shows beyond a list.
@@ -21,19 +20,17 @@ pub struct InstanceDetails {
     pub check: Option<CheckDetails>,
     /// The instance's named checks, then those of its machine.
     pub checks: Vec<InstanceCheck>,
-    /// `heartbeats` or `checks`.
+    /// `heartbeats`, `checks` or `nothing`.
     pub renewed_by: &'static str,
 }
 
-/// Without a name, the check of the registration, or else the first one.
+/// Without a name, the first check that the nodes run.
 fn choose(instance: &Instance, tenant: Option<TenantChecks>, name: Option<&str>) -> Option<(CheckId, Plan)> {
-    let own = Plan::for_instance(instance, tenant).filter(|_| name.is_none());
-    let (origin, plan) = own.map(|plan| (Origin::Registration(instance.lease), plan)).or_else(|| {
-        let mut checks = instance.rare.checks().iter().filter(|check| name.is_none_or(|name| name == check.id()));
-        checks
-            .find_map(|check| Some((Origin::of(check), named::plan(check, Some(instance), ProbeHeaders::default())?)))
-    })?;
-    allows_checks(tenant).then(|| (CheckId::of(instance, origin), plan))
+    let unnamed = instance.unnamed_check();
+    let checks = [&unnamed].into_iter().chain(instance.rare.named_checks());
+    let mut asked = checks.filter(|check| allows_checks(tenant) && name.is_none_or(|name| name == check.id()));
+    let plan = |check| Plan::of(check, Some(instance), tenant, ProbeHeaders::default());
+    asked.find_map(|check| Some((CheckId::of(instance, check), plan(check)?)))
 }
 
 fn to_api(&PastResult { at, in_a_row, finding }: &PastResult) -> CheckResult {
@@ -45,16 +42,6 @@ fn to_api(&PastResult { at, in_a_row, finding }: &PastResult) -> CheckResult {
         response_time_ms: finding.response_ms,
         parts: finding.parts().collect(),
         issues: finding.issues(),
-    }
-}
-
-fn to_api_state(state: CheckState) -> api::CheckState {
-    match state {
-        CheckState::Unchecked => api::CheckState::Unchecked,
-        CheckState::Passing => api::CheckState::Passing,
-        CheckState::Warning => api::CheckState::Warning,
-        CheckState::Critical => api::CheckState::Critical,
-        CheckState::Expired => api::CheckState::Expired,
     }
 }
 
@@ -75,43 +62,33 @@ impl Checker {
     }
 
     pub(crate) fn details(&self, instance: &Instance, tenant: Option<TenantChecks>) -> InstanceDetails {
-        let own = instance.rare.checks().iter().map(|check| (check, None));
-        let of_machine = instance.rare.machine_checks().iter().map(|check| (check, instance.rare.machine()));
-        let checks = own.chain(of_machine).map(|(check, machine)| self.describe(instance, tenant, check, machine));
-        let lives_by_checks = instance.rare.health().lifetime == Lifetime::Checks
-            || Plan::for_instance(instance, None).is_some_and(|plan| plan.renews);
-        InstanceDetails {
-            check: self.info(instance, tenant, None),
-            checks: checks.collect(),
-            renewed_by: if lives_by_checks { "checks" } else { "heartbeats" },
-        }
+        let checks = instance.rare.checks().with_names().iter().map(|check| self.describe(instance, tenant, check));
+        let renewed_by = match instance.lifetime() {
+            Lifetime::Heartbeats => "heartbeats",
+            Lifetime::Checks => "checks",
+            Lifetime::UntilDeregistered => "nothing",
+        };
+        InstanceDetails { check: self.info(instance, tenant, None), checks: checks.collect(), renewed_by }
     }
 
     /// Shows neither query nor headers, because they may have secrets.
-    fn describe(
-        &self,
-        instance: &Instance,
-        tenant: Option<TenantChecks>,
-        check: &Check,
-        machine: Option<&str>,
-    ) -> InstanceCheck {
-        let plan = named::plan(check, machine.is_none().then_some(instance), ProbeHeaders::default());
+    fn describe(&self, instance: &Instance, tenant: Option<TenantChecks>, check: &Check) -> InstanceCheck {
+        let plan = Plan::of(check, (!check.is_copy).then_some(instance), tenant, ProbeHeaders::default());
         let check_type = match check.definition.source {
             CheckSource::Reports { .. } => Some("ttl"),
             CheckSource::Fixed => Some("client"),
-            CheckSource::Nodes { .. } => plan.as_ref().map(|plan| plan.check_type.as_str()),
+            CheckSource::Nodes { .. } | CheckSource::Registration => {
+                plan.as_ref().map(|plan| plan.check_type.as_str())
+            }
         };
-        let runner = plan.as_ref().filter(|_| allows_checks(tenant)).and_then(|_| {
-            let (tenant, id) = instance.key();
-            let subject = machine.map_or(Subject::Instance(id), |name| Subject::Machine(name.into()));
-            self.runner(&CheckId { key: Key::new((tenant, subject)), origin: Origin::of(check) })
-        });
+        let runner =
+            plan.as_ref().filter(|_| allows_checks(tenant)).and_then(|_| self.runner(&CheckId::of(instance, check)));
         build!(InstanceCheck {
             id: check.id().to_owned(),
             name: check.definition.name.to_string(),
             state: to_api_state(check.state),
             output: check.output.to_string(),
-            machine: machine.map(str::to_owned),
+            machine: instance.rare.machine().filter(|_| check.is_copy).map(str::to_owned),
             since: rfc3339(check.since),
             check_type: check_type.map(str::to_owned),
             target: plan.as_ref().map(Plan::shown_target),
@@ -134,10 +111,10 @@ impl Checker {
         let (latest, own_obstacle) = self.0.with_prober(|prober, _| {
             prober.history(&check).map(|it| (it.results.front().copied(), it.obstacle)).unwrap_or_default()
         });
-        let observed = instance.rare.observed().filter(|observed| observed.verdict.is_obstacle());
+        let observed = instance.rare.checks().unnamed().filter(|check| check.state.is_obstacle());
         // This node may know of an obstacle that is not in the log yet.
-        let blocked = observed.map(|observed| (observed.since, observed.verdict)).or(own_obstacle);
-        let obstacle = blocked.filter(|_| plan.rigor != Rigor::Strict).and_then(|(since, verdict)| {
+        let blocked = observed.and_then(|check| Some((check.since, check.state.verdict()?))).or(own_obstacle);
+        let obstacle = blocked.filter(|_| !plan.is_required).and_then(|(since, verdict)| {
             let (code, detail) = (verdict.as_str().to_owned(), finding::explain(verdict)?.to_owned());
             Some(CheckObstacle { code, detail, since: rfc3339(since) })
         });
@@ -150,7 +127,7 @@ impl Checker {
             obstacle,
             latest: latest.as_ref().map(to_api),
             node: Some(prober.name.into()),
-            id: check.name().map(str::to_owned),
+            id: Some(check.id.into_string()).filter(|id| id != UNNAMED_CHECK),
         }))
     }
 

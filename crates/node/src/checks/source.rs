@@ -107,8 +107,8 @@ pub(super) struct Spec {
 
 impl Spec {
     fn of(instance: &Instance) -> Option<Self> {
-        let check = instance.rare.checks().iter().find(|check| check.id() == SOURCE_CHECK)?;
-        serde_json::from_str(check.definition.spec()?).ok()
+        let check = instance.rare.named_checks().iter().find(|check| check.id() == SOURCE_CHECK)?;
+        serde_json::from_str(check.definition.spec()?.json()).ok()
     }
 
     fn checks(&self, registration: &PackedRegistration) -> RegisteredChecks {
@@ -192,7 +192,7 @@ impl Shared {
 
     /// None if this is another check. Reads all at one moment, because a new secret must not go to an old URL.
     pub(super) fn source_of(&self, check: &CheckId) -> Option<(Arc<Instance>, Spec)> {
-        let ((tenant, Subject::Instance(id)), Some(SOURCE_CHECK)) = (&*check.key, check.name()) else { return None };
+        let ((tenant, Subject::Instance(id)), true) = (&*check.key, check.is_source()) else { return None };
         let (instance, headers) = self.replica.registry().read(|state| {
             let secret = state.check_secret(tenant, &check.key.1, SOURCE_CHECK);
             Some((state.get(tenant, id)?.instance, ProbeHeaders::from_text(secret.map_or("", CheckSecret::expose))))

@@ -237,10 +237,9 @@ impl<'a> MatchingSides<'a> {
 
 /// The latest time in an instance.
 fn last_known_time(instance: &Instance) -> WallTime {
-    let ordered = instance.rare.orders().all().map(|order| order.since);
-    let checked = instance.rare.health().all_checks().map(|check| check.since);
-    let observed = instance.rare.observed().map(|observed| observed.since);
-    ordered.chain(checked).chain(observed).fold(instance.registered_at, WallTime::max)
+    let ordered = instance.rare.orders().all().map(|given| given.order.since);
+    let checked = instance.rare.checks().iter().map(|check| check.since);
+    ordered.chain(checked).fold(instance.registered_at, WallTime::max)
 }
 
 /// All services, by name. A copy shares its parts until they change.

@@ -115,6 +115,7 @@ fn work(writer: &mut Writer<'_>, replica: &Replica, observed: &Observation) -> f
         autopilot_removals,
         digest_comparisons,
         outages,
+        leases_spared,
     } = replica.meters();
     let state = replica.registry().meters();
     for (name, help, histogram) in [
@@ -130,6 +131,7 @@ fn work(writer: &mut Writer<'_>, replica: &Replica, observed: &Observation) -> f
     writer.histogram("entry_commands", help, None, &entry_commands.counts(), 1.0)?;
     for (name, help, counter) in [
         ("leader_changes", "Changes of leader that this node has seen.", leader_changes),
+        ("check_leases_spared", "At the leader: leases renewed because their check had not failed.", leases_spared),
         ("snapshots_sent", "Whole snapshots sent to peers.", snapshots_sent),
         ("snapshots_received", "Whole snapshots received.", snapshots_received),
         (

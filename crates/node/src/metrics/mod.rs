@@ -72,7 +72,6 @@ pub(crate) struct CheckMetrics {
     pub(crate) verdicts: Counter,
     pub(crate) contradicted: Gauge,
     pub(crate) without_result: Gauge,
-    pub(crate) spared: Counter,
 }
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -148,8 +147,7 @@ impl Node {
         registry.register("readers_waiting", "Long reads that run or wait for their turn", waiting);
         registry.register("readers_refused", "Long reads refused because they waited or ran too long", refused);
         registry.register("readers_abandoned", "Long reads dropped because their client had left", abandoned);
-        let CheckMetrics { checks, targets, in_work, late, refused, verdicts, contradicted, without_result, spared } =
-            checks;
+        let CheckMetrics { checks, targets, in_work, late, refused, verdicts, contradicted, without_result } = checks;
         registry.register("checks", "Checks by this node, by kind and result", checks);
         registry.register("check_targets", "Instances that this node checks: its share", targets);
         registry.register("checks_in_work", "Checks in progress", in_work);
@@ -169,11 +167,6 @@ impl Node {
             "checks_without_result",
             "Checks that are a minute overdue, or have no room",
             without_result,
-        );
-        registry.register(
-            "check_leases_spared",
-            "At the leader: leases renewed because no check had a result",
-            spared,
         );
         let AlertMetrics { targets, waiting, failing, sent, failures } = alerts;
         registry.register("alert_targets", "At the leader: alert targets of all tenants", targets);

@@ -1,14 +1,15 @@
-//! Named checks of instances and machines, and the commands that change them. [`crate::health`] derives the status.
+//! The checks of instances and machines, and their results.
 
 use std::fmt;
-use std::sync::Arc;
+use std::ops::Deref;
+use std::sync::{Arc, LazyLock};
 
 use serde::{Deserialize, Serialize};
 
-use crate::health::endpoint::Endpoint;
-use crate::health::{REASON_BYTES_MAX, Verdict};
-use crate::ids::{InstanceId, LeaseId, WallTime};
-use crate::registration::{Status, text_enum};
+use super::spec::{CheckSpec, Endpoint};
+use crate::ids::WallTime;
+use crate::instance::Instance;
+use crate::registration::text_enum;
 
 /// Most checks of one instance or machine.
 pub const CHECKS_MAX: usize = 32;
@@ -22,50 +23,123 @@ pub const CHECK_TEXT_BYTES_MAX: usize = 8 << 10;
 /// The id of the check by which the nodes keep a registration equal to its source. It ends with that registration.
 pub const SOURCE_CHECK: &str = "rollcall:source";
 
+/// The id of the check that a registration asks for by its `health_check` or its metadata, or a tenant for all of its
+/// instances. It has no name, no output and no secret, and ends with the incarnation.
+pub const UNNAMED_CHECK: &str = "";
+
 pub const OUTPUT_BYTES_MAX: usize = 4 << 10;
+
+text_enum! {
+    /// The result of a health check, or the obstacle that prevents it.
+    Verdict {
+        Healthy = "healthy",
+        Degraded = "degraded",
+                Error = "error",
+        /// The nodes may not connect to any address of the instance.
+        NoAddress = "no_address",
+        /// The nodes' network has no route to the instance.
+        NoRoute = "no_route",
+        /// The nodes do not trust the authority of the instance's certificate.
+        NoAuthority = "no_authority",
+        /// The instance requires a client certificate, and the nodes have none.
+        NoCertificate = "no_certificate",
+    }
+}
+
+impl Verdict {
+    /// Whether checks cannot run. This says nothing about the instance.
+    pub fn is_obstacle(self) -> bool {
+        match self {
+            Self::Healthy | Self::Degraded | Self::Error => false,
+            Self::NoAddress | Self::NoRoute | Self::NoAuthority | Self::NoCertificate => true,
+        }
+    }
+}
+text_enum! {
+    /// Which instances of a tenant the nodes check.
+    CheckScope { Nobody = "none", Asked = "asked", All = "all" }
+}
+
+/// An operator's setting for the checks of a tenant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TenantChecks {
+    pub scope: CheckScope,
+    /// The interval for instances that do not set their own.
+    pub interval_ms: Option<u32>,
+}
 
 text_enum! {
     /// The position of a variant is the stored format.
     CheckState {
-        /// The check has had no result yet.
+        /// The check has had no result yet, and the instance needs one.
         Unchecked = "unchecked",
         Passing = "passing",
         Warning = "warning",
         Critical = "critical",
         /// No report came within the TTL.
         Expired = "expired",
+        /// The check has no result, and the instance needs none.
+        NotRun = "not_run",
+        /// This and the next three are [`Self::NotRun`], with the obstacle as the [`Verdict`] of the same name has it.
+        NoAddress = "no_address",
+        NoRoute = "no_route",
+        NoAuthority = "no_authority",
+        NoCertificate = "no_certificate",
     }
 }
 
 impl CheckState {
+    /// The verdict that has led to this state.
+    pub fn verdict(self) -> Option<Verdict> {
+        Verdict::ALL.iter().copied().find(|verdict| Self::from(*verdict) == self)
+    }
+
+    /// What the check means for the status of its instance. None if it does not count.
+    pub fn effect(self) -> Option<Verdict> {
+        match self {
+            Self::Passing => Some(Verdict::Healthy),
+            Self::Warning => Some(Verdict::Degraded),
+            Self::Unchecked | Self::Critical | Self::Expired => Some(Verdict::Error),
+            Self::NotRun | Self::NoAddress | Self::NoRoute | Self::NoAuthority | Self::NoCertificate => None,
+        }
+    }
+
     /// Whether the check keeps traffic from its instance.
     pub fn is_failing(self) -> bool {
-        !matches!(self, Self::Passing | Self::Warning)
+        self.effect() == Some(Verdict::Error)
+    }
+
+    pub fn is_obstacle(self) -> bool {
+        self.verdict().is_some_and(Verdict::is_obstacle)
     }
 }
 
-text_enum! {
-    /// What keeps an instance registered. The position of a variant is the stored format.
-    #[derive(Default)]
-    Lifetime {
-        #[default]
-        Lease = "lease",
-        /// Becomes [`Self::Checks`] with the first check.
-        LeaseOrChecks = "lease_or_checks",
-        /// The lease runs out only while a check asks for reports within it. Otherwise the state machine renews it.
-        Checks = "checks",
+impl From<Verdict> for CheckState {
+    fn from(verdict: Verdict) -> Self {
+        match verdict {
+            Verdict::Healthy => Self::Passing,
+            Verdict::Degraded => Self::Warning,
+            Verdict::Error => Self::Critical,
+            Verdict::NoAddress => Self::NoAddress,
+            Verdict::NoRoute => Self::NoRoute,
+            Verdict::NoAuthority => Self::NoAuthority,
+            Verdict::NoCertificate => Self::NoCertificate,
+        }
     }
 }
 
-/// Where the results of a check come from. The position of a variant is the stored format.
+/// Who runs a check. The position of a variant is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CheckSource {
-    /// A client reports them, at least once within the TTL.
+    /// A client reports the results, at least once within the TTL. Each report also renews the lease.
     Reports { ttl_ms: u32 },
-    /// The nodes run the check. Only they read `spec`, which contains no secret.
-    Nodes { spec: Box<str> },
+    /// The nodes run the check.
+    Nodes { spec: CheckSpec },
     /// The state is the one that came with the last definition.
     Fixed,
+    /// The nodes run the check as the registration describes it, which also says whether it renews the lease.
+    #[serde(skip)]
+    Registration,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,14 +158,18 @@ impl CheckDefinition {
         if let CheckSource::Reports { ttl_ms } = self.source { Some(ttl_ms) } else { None }
     }
 
-    /// None if the nodes do not run the check.
-    pub fn spec(&self) -> Option<&str> {
+    /// None if the nodes do not run the check, or if the registration describes it.
+    pub fn spec(&self) -> Option<&CheckSpec> {
         if let CheckSource::Nodes { spec } = &self.source { Some(spec) } else { None }
+    }
+
+    pub fn is_run_by_nodes(&self) -> bool {
+        matches!(self.source, CheckSource::Nodes { .. } | CheckSource::Registration)
     }
 
     /// Whether the nodes check a path at the instance's URL.
     pub fn is_relative(&self) -> bool {
-        self.spec().is_some_and(|spec| spec.starts_with(r#"{"url":"/"#))
+        self.spec().is_some_and(|spec| spec.is_relative)
     }
 
     /// Whether both name a host and port for the nodes, and these differ.
@@ -99,12 +177,12 @@ impl CheckDefinition {
         self.endpoint().zip(other.endpoint()).is_some_and(|(own, other)| own != other)
     }
 
-    pub(crate) fn endpoint(&self) -> Option<Endpoint> {
-        Endpoint::of_spec(self.spec()?)
+    pub(crate) fn endpoint(&self) -> Option<&Endpoint> {
+        self.spec()?.endpoint.as_ref()
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.id.len() + self.name.len() + self.notes.len() + self.spec().map_or(0, str::len)
+        self.id.len() + self.name.len() + self.notes.len() + self.spec().map_or(0, |spec| spec.json().len())
     }
 }
 
@@ -131,36 +209,6 @@ impl fmt::Debug for CheckSecret {
     }
 }
 
-/// A check as a client defines it. If its id is known, it keeps its state, and its TTL starts again.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NewCheck {
-    pub definition: CheckDefinition,
-    pub secret: Option<CheckSecret>,
-    /// The state and the output until the first result.
-    pub first: CheckState,
-    pub output: Box<str>,
-}
-
-impl NewCheck {
-    pub(crate) fn secret_text(&self) -> &str {
-        self.secret.as_ref().map_or("", CheckSecret::expose)
-    }
-
-    fn bytes(&self) -> usize {
-        self.definition.bytes() + self.secret_text().len() + self.output.len()
-    }
-
-    fn is_within_bounds(&self) -> bool {
-        let definition = &self.definition;
-        let texts = [&*definition.notes, definition.spec().unwrap_or_default(), self.secret_text()];
-        is_id(&definition.id)
-            && definition.name.len() <= CHECK_ID_BYTES_MAX
-            && texts.iter().all(|text| text.len() <= CHECK_TEXT_BYTES_MAX)
-            && self.output.len() <= OUTPUT_BYTES_MAX
-            && ![definition.ttl_ms(), definition.remove_after_ms].contains(&Some(0))
-    }
-}
-
 pub(crate) fn is_id(text: &str) -> bool {
     (1..=CHECK_ID_BYTES_MAX).contains(&text.len())
 }
@@ -181,9 +229,29 @@ pub struct Check {
     pub output: Arc<str>,
     /// Since when it has had this state.
     pub since: WallTime,
+    /// Whether an instance has it as the copy of its machine's check.
+    #[serde(skip)]
+    pub is_copy: bool,
 }
 
 impl Check {
+    pub fn new(definition: Arc<CheckDefinition>, state: CheckState, output: &str, since: WallTime) -> Self {
+        Self { definition, version: 0, state, output: output.into(), since, is_copy: false }
+    }
+
+    /// The check [`UNNAMED_CHECK`].
+    pub fn unnamed(state: CheckState, since: WallTime) -> Self {
+        static DEFINITION: LazyLock<Arc<CheckDefinition>> = LazyLock::new(|| {
+            let [id, name, notes] = [UNNAMED_CHECK, "", ""].map(Box::from);
+            Arc::new(CheckDefinition { id, name, notes, source: CheckSource::Registration, remove_after_ms: None })
+        });
+        Self { definition: DEFINITION.clone(), version: 0, state, output: Arc::default(), since, is_copy: false }
+    }
+
+    pub fn is_unnamed(&self) -> bool {
+        self.id() == UNNAMED_CHECK
+    }
+
     pub fn id(&self) -> &str {
         &self.definition.id
     }
@@ -201,11 +269,11 @@ impl Check {
 
     /// Whether the nodes run the check, in this version.
     pub(crate) fn takes_result_of(&self, version: u64) -> bool {
-        self.definition.spec().is_some() && self.version == version
+        self.definition.is_run_by_nodes() && self.version == version
     }
 
     pub(crate) fn differs_at_most_in_output(&self, other: &Self) -> bool {
-        let Self { definition, version, state, output: _, since } = self;
+        let Self { definition, version, state, output: _, since, is_copy: _ } = self;
         (version, state, since, definition) == (&other.version, &other.state, &other.since, &other.definition)
     }
 
@@ -219,161 +287,71 @@ pub(crate) fn find<'a>(checks: &'a [Check], id: &str) -> Option<&'a Check> {
     checks.iter().find(|check| check.id() == id)
 }
 
-/// What the result of a check rests on. The position of a variant is the stored format.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Basis {
-    /// A refused connection is an answer too.
-    #[default]
-    Answer,
-    Silence,
-    /// The check could not run at any node.
-    Obstacle,
-}
+/// The checks of an instance: the unnamed one while it has a result, the named ones in the order in which they were
+/// added, and the copies of its machine's.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Checks(Vec<Check>);
 
-/// The position of a variant is the stored format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum UnansweredCheck {
-    /// The `health_check` of an incarnation. The verdict is `Degraded` or `Error`.
-    Registration { lease: LeaseId, verdict: Verdict },
-    /// One version of a named check, which becomes critical.
-    Named { id: Box<str>, version: u64, output: Box<str> },
-}
+impl Deref for Checks {
+    type Target = [Check];
 
-/// A check that fails without an answer of its instance.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Unanswered {
-    pub check: UnansweredCheck,
-    /// Never [`Basis::Answer`].
-    pub basis: Basis,
-    /// Within this time, the nodes report the other checks that fail for the same cause.
-    pub wait_ms: u32,
-}
-
-impl Unanswered {
-    pub(crate) fn bytes(&self) -> usize {
-        match &self.check {
-            UnansweredCheck::Registration { .. } => 64,
-            UnansweredCheck::Named { id, output, .. } => 64 + id.len() + output.len(),
-        }
+    fn deref(&self) -> &[Check] {
+        &self.0
     }
 }
 
-/// What a check or an order is about. The position of a variant is the stored format.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Subject {
-    Instance(InstanceId),
-    /// All instances that name this machine, also those that register later.
-    Machine(Box<str>),
-}
+impl Checks {
+    pub(super) const EMPTY: Self = Self(Vec::new());
 
-impl Subject {
-    pub fn name(&self) -> &str {
-        match self {
-            Self::Instance(id) => id.as_str(),
-            Self::Machine(name) => name,
-        }
+    pub fn new(unnamed: Option<Check>, named: Vec<Check>, of_machine: Vec<Check>) -> Self {
+        let unnamed = unnamed.filter(|check| check.state != CheckState::NotRun).map(|it| Check { version: 0, ..it });
+        let copies = of_machine.into_iter().map(|check| Check { is_copy: true, ..check });
+        let mut all: Vec<_> = unnamed.into_iter().chain(named).chain(copies).collect();
+        all.shrink_to_fit();
+        Self(all)
+    }
+
+    pub fn unnamed(&self) -> Option<&Check> {
+        self.first().filter(|check| check.is_unnamed())
+    }
+
+    /// Also those of the machine.
+    pub fn with_names(&self) -> &[Check] {
+        &self[usize::from(self.unnamed().is_some())..]
+    }
+
+    pub fn named(&self) -> &[Check] {
+        let with_names = self.with_names();
+        &with_names[..with_names.partition_point(|check| !check.is_copy)]
+    }
+
+    pub fn of_machine(&self) -> &[Check] {
+        &self[self.partition_point(|check| !check.is_copy)..]
+    }
+
+    /// The check that decides the status, with its effect. Of equally bad ones, it has had its state the shortest.
+    pub fn worst(&self) -> Option<(Verdict, &Check)> {
+        let counting = self.iter().filter_map(|check| Some((check.state.effect()?, check)));
+        counting.max_by_key(|(effect, check)| (*effect, check.since))
+    }
+
+    pub(crate) fn set_unnamed(&mut self, check: Option<Check>) {
+        *self = Self::new(check, self.named().to_vec(), self.of_machine().to_vec());
+    }
+
+    pub(crate) fn set_named(&mut self, checks: Vec<Check>) {
+        *self = Self::new(self.unnamed().cloned(), checks, self.of_machine().to_vec());
+    }
+
+    pub(crate) fn set_of_machine(&mut self, checks: Vec<Check>) {
+        *self = Self::new(self.unnamed().cloned(), self.named().to_vec(), checks);
     }
 }
 
-/// The checks that come with a registration.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RegisteredChecks {
-    pub checks: Vec<NewCheck>,
-    /// Whether the instance loses its other checks.
-    pub replace: bool,
-    pub machine: Option<Box<str>>,
-    pub lifetime: Lifetime,
-}
-
-impl RegisteredChecks {
-    pub(crate) fn bytes(&self) -> usize {
-        self.checks.iter().map(NewCheck::bytes).sum::<usize>() + self.machine.as_deref().map_or(0, str::len)
-    }
-
-    pub(crate) fn is_within_bounds(&self) -> bool {
-        self.checks.iter().all(NewCheck::is_within_bounds) && self.machine.as_deref().is_none_or(is_id)
-    }
-}
-
-/// What a client orders for an instance that it may change. The order outlasts registrations of the same service,
-/// and ends with the instance. The default ends it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClientOrder {
-    /// Starts maintenance, perhaps with a reason. None ends it, unless an operator ordered it.
-    pub maintenance: Option<Option<Box<str>>>,
-    /// A protocol's own word for the order. It does not affect the status.
-    pub label: Option<Box<str>>,
-    /// Replaces the status that the instance last reported.
-    pub reported: Option<Status>,
-}
-
-impl ClientOrder {
-    fn text_bytes(&self) -> impl Iterator<Item = usize> {
-        self.maintenance.iter().flatten().chain(&self.label).map(|text| text.len())
-    }
-}
-
-/// The position of a variant is the stored format. New variants go to the end.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum HealthChange {
-    PutCheck(Box<NewCheck>),
-    RemoveCheck {
-        id: Box<str>,
-    },
-    /// A client's result for a check with a TTL. It also renews the lease of the instance.
-    Report {
-        id: Box<str>,
-        state: CheckState,
-        output: Box<str>,
-    },
-    /// A node's result for one version of a check.
-    Observe {
-        id: Box<str>,
-        version: u64,
-        state: CheckState,
-        output: Box<str>,
-    },
-    /// For a machine, only the maintenance counts.
-    Order(ClientOrder),
-    /// For instances that registered before registrations named a machine.
-    SetMachine(Box<str>),
-}
-
-impl HealthChange {
-    pub(crate) fn bytes(&self) -> usize {
-        match self {
-            Self::PutCheck(check) => check.bytes(),
-            Self::RemoveCheck { id } | Self::SetMachine(id) => id.len(),
-            Self::Report { id, output, .. } | Self::Observe { id, output, .. } => id.len() + output.len(),
-            Self::Order(order) => order.text_bytes().sum(),
-        }
-    }
-
-    pub(crate) fn is_within_bounds(&self) -> bool {
-        match self {
-            Self::PutCheck(check) => check.is_within_bounds(),
-            Self::RemoveCheck { .. } => true,
-            Self::Report { output, .. } | Self::Observe { output, .. } => output.len() <= OUTPUT_BYTES_MAX,
-            Self::Order(order) => order.text_bytes().all(|bytes| bytes <= REASON_BYTES_MAX),
-            Self::SetMachine(name) => is_id(name),
-        }
-    }
-
-    pub(crate) fn defined(&self) -> &[NewCheck] {
-        if let Self::PutCheck(new) = self { std::slice::from_ref(new) } else { &[] }
-    }
-
-    /// Whether it changes which checks judge an instance. Results and orders do not.
-    pub fn redefines(&self) -> bool {
-        matches!(self, Self::PutCheck(_) | Self::RemoveCheck { .. } | Self::SetMachine(_))
-    }
-
-    /// The check that the change is about.
-    pub fn check_id(&self) -> Option<&str> {
-        match self {
-            Self::PutCheck(check) => Some(&check.definition.id),
-            Self::RemoveCheck { id } | Self::Report { id, .. } | Self::Observe { id, .. } => Some(id),
-            Self::Order(_) | Self::SetMachine(_) => None,
-        }
+impl Instance {
+    /// The unnamed check, also without a result. It ends with the incarnation, so its version is the lease.
+    pub fn unnamed_check(&self) -> Check {
+        let without_result = || Check::unnamed(CheckState::NotRun, self.registered_at);
+        Check { version: self.lease.0, ..self.rare.checks().unnamed().cloned().unwrap_or_else(without_result) }
     }
 }

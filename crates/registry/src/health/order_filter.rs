@@ -5,7 +5,7 @@ use std::net::Ipv6Addr;
 use serde::{Deserialize, Serialize};
 
 use crate::digest::DigestFields;
-use crate::health::Order;
+use crate::health::orders::Order;
 use crate::health::trouble::marks;
 use crate::ids::{NAME_BYTES_MAX, ServiceName};
 use crate::index::host::host_and_port;

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::health::Verdict;
+use crate::health::checks::Verdict;
 use crate::history::{Change, ChangeKind, History};
 use crate::ids::WallTime;
 use crate::instance::Instance;
@@ -96,10 +96,8 @@ impl Instance {
             && self.metadata_text(marks::COPIED_FROM).is_none()
     }
 
-    /// A named check can also pass with a warning.
     fn has_passed_checks(&self) -> bool {
-        self.rare.worst_result().is_some_and(|worst| worst.verdict != Verdict::Error)
-            && self.rare.observed().is_none_or(|own| own.verdict != Verdict::Degraded)
+        self.rare.checks().worst().is_some_and(|(effect, _)| effect != Verdict::Error)
     }
 }
 
@@ -158,7 +156,7 @@ impl History {
     fn start_ends_at(&self, instance: &Instance) -> Option<WallTime> {
         if instance.is_lapsed()
             || instance.reported_status != Status::Active
-            || instance.rare.worst_result().is_none()
+            || instance.rare.checks().worst().is_none()
         {
             return None;
         }

@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::health::Health;
-use crate::health::checks::{Check, CheckDefinition, CheckState};
+use crate::health::checks::{Check, CheckDefinition, CheckState, Checks};
 use crate::ids::WallTime;
 use crate::instance::{BYTES_BESIDE_TEXTS, Instance};
 use crate::instance_state::InstanceState;
@@ -14,7 +13,7 @@ use crate::metadata::Metadata;
 /// Leaves out the texts that both versions share in memory. The order of the fields is the stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EarlierVersion {
-    /// Without checks, and without reported metadata that the next version shares.
+    /// Without checks that have names, and without reported metadata that the next version shares.
     state: InstanceState,
     shares_reported: bool,
     checks: Vec<EarlierCheck>,
@@ -33,10 +32,10 @@ struct EarlierCheck {
 
 impl EarlierVersion {
     pub(crate) fn new(before: &Instance, after: &Instance) -> Self {
-        let (health, shares_reported) = (before.rare.health(), shared_reported(before, after).is_some());
+        let shares_reported = shared_reported(before, after).is_some();
         let mut state = InstanceState::of(before);
-        if health.all_checks().next().is_some() {
-            state.rare = state.rare.with_health(Health { checks: vec![], machine_checks: vec![], ..health.clone() });
+        if !before.rare.checks().with_names().is_empty() {
+            state.rare = state.rare.with_checks(|all| *all = Checks::new(all.unnamed().cloned(), vec![], vec![]));
         }
         if shares_reported {
             state.rare = state.rare.with_reported(None);
@@ -49,9 +48,10 @@ impl EarlierVersion {
     pub(crate) fn before(self, after: &Instance) -> Option<Instance> {
         let Self { mut state, shares_reported, checks, machine_checks } = self;
         if !checks.is_empty() || !machine_checks.is_empty() {
-            let checks = complete(checks, after.rare.checks())?;
-            let machine_checks = complete(machine_checks, after.rare.machine_checks())?;
-            state.rare = state.rare.with_health(Health { checks, machine_checks, ..state.rare.health().clone() });
+            let checks = complete(checks, after.rare.named_checks())?;
+            let machine_checks = complete(machine_checks, after.rare.checks().of_machine())?;
+            state.rare =
+                state.rare.with_checks(|all| *all = Checks::new(all.unnamed().cloned(), checks, machine_checks));
         }
         if shares_reported {
             state.rare = state.rare.with_reported(after.rare.reported_metadata()?.clone());
@@ -67,7 +67,7 @@ impl EarlierVersion {
 
     /// [`Self::bytes`] of [`Self::new`]. Each reported load needs this, so it allocates nothing.
     pub(super) fn bytes_between(before: &Instance, after: &Instance) -> usize {
-        let whole_checks: usize = before.rare.health().all_checks().map(Check::bytes).sum();
+        let whole_checks: usize = before.rare.checks().with_names().iter().map(Check::bytes).sum();
         let checks: usize = earlier_checks(before, after).into_iter().flatten().map(|check| check.bytes()).sum();
         let shared = shared_reported(before, after).map_or(0, Metadata::bytes);
         BYTES_BESIDE_TEXTS + before.rare.bytes() - whole_checks - shared + checks
@@ -88,8 +88,8 @@ fn shared_reported<'a>(before: &'a Instance, after: &Instance) -> Option<&'a Met
 
 /// The instance's own checks, and those of its machine.
 fn earlier_checks<'a>(before: &'a Instance, after: &'a Instance) -> [impl Iterator<Item = EarlierCheck> + 'a; 2] {
-    let (before, after) = (&before.rare, &after.rare);
-    [(before.checks(), after.checks()), (before.machine_checks(), after.machine_checks())].map(|(own, next)| {
+    let (before, after) = (before.rare.checks(), after.rare.checks());
+    [(before.named(), after.named()), (before.of_machine(), after.of_machine())].map(|(own, next)| {
         own.iter().enumerate().map(move |(position, check)| EarlierCheck {
             definition: unshared(&check.definition, next.get(position).map(|next| &next.definition)),
             output: unshared(&check.output, next.get(position).map(|next| &next.output)),
@@ -109,7 +109,7 @@ fn complete(earlier: Vec<EarlierCheck>, next: &[Check]) -> Option<Vec<Check>> {
         let next: Option<&Check> = next.get(position);
         let definition = definition.or_else(|| Some(next?.definition.clone()))?;
         let output = output.or_else(|| Some(next?.output.clone()))?;
-        Some(Check { definition, version, state, output, since })
+        Some(Check { definition, version, state, output, since, is_copy: false })
     };
     earlier.into_iter().enumerate().map(complete_one).collect()
 }

@@ -213,15 +213,14 @@ impl StateLoader {
         } else if deadline > state.now.plus_ms(ttl_ms.into()) {
             "its deadline is later than its TTL allows"
         } else if instance.is_lapsed()
-            && (deadline > state.now
-                || instance.registration.reap_after_ms() == 0 && instance.renewing_check().is_none())
+            && (deadline > state.now || instance.registration.reap_after_ms() == 0 && !instance.has_renewing_check())
         {
             "it is offline, but its lease has not run out"
         } else if !instance.has_lease() && deadline > state.now {
             "it is suspect, but its lease has not run out"
         } else if instance.registered_at > state.wall {
             "its registration time is in the future"
-        } else if instance.rare.observed().is_some_and(|observed| observed.since > state.wall) {
+        } else if instance.rare.checks().unnamed().is_some_and(|check| check.since > state.wall) {
             "its health check time is in the future"
         } else {
             return Ok(());
@@ -296,7 +295,8 @@ impl StateLoader {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::instance::{Presence, RareFields};
+    use crate::health::lifetime::Presence;
+    use crate::instance::RareFields;
     use crate::state::Delta;
     use crate::{
         Command, Condition, Kind, Metadata, MetadataValue, PackedRegistration, Proposal, Registration, ServiceName,

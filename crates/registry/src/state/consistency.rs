@@ -3,8 +3,8 @@
 
 use super::State;
 use crate::digest::{self, RowSum};
+use crate::health::lifetime::Presence;
 use crate::index::numbers::Numbers;
-use crate::instance::Presence;
 use crate::quota::instance_bytes;
 
 impl State {

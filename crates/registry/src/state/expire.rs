@@ -3,12 +3,13 @@
 use super::{Entry, State};
 use crate::command::{Outcome, Refusal};
 use crate::health::apply::check_rows::CheckKey;
-use crate::health::apply::silence::OWN_CHECK;
 use crate::health::apply::suspects::Decisions;
+use crate::health::checks::UNNAMED_CHECK;
+use crate::health::lifetime::Presence;
 use crate::history::ChangeKind;
 use crate::ids::{ClusterTime, Term};
 use crate::index::Slot;
-use crate::instance::{Instance, Presence};
+use crate::instance::Instance;
 
 /// More than a century. Unlike one fixed time, it keeps the instances in different buckets of the schedule.
 const NEVER_MS: u64 = 1 << 42;
@@ -122,7 +123,7 @@ impl State {
     pub(crate) fn lapse(&mut self, slot: Slot, deadline: ClusterTime) {
         let instance = self.instance(slot);
         let is_unchecked =
-            self.has_check_rules() && self.has_checks_off(&instance.tenant) && instance.renewing_check().is_some();
+            self.has_check_rules() && self.has_checks_off(&instance.tenant) && instance.has_renewing_check();
         let stays = is_unchecked || self.has_check_rules() && instance.awaits_verdict();
         let is_over = instance.is_lapsed() || instance.registration.reap_after_ms() == 0;
         if is_over && !stays || self.is_removal_pending(slot) {
@@ -133,8 +134,8 @@ impl State {
             let mut rare = self.show_failures(slot, rare);
             if is_unchecked {
                 // The nodes may not have withdrawn their last verdict yet.
-                self.end_silence(&CheckKey::of(self.instance(slot), OWN_CHECK));
-                rare = rare.with_observed(None);
+                self.end_silence(&CheckKey::of(self.instance(slot), UNNAMED_CHECK));
+                rare = rare.with_checks(|checks| checks.set_unnamed(None));
             }
             self.set_stage(slot, None);
             let instance = Instance { presence: Presence::Lapsed, rare, ..Instance::clone(self.instance(slot)) };

@@ -25,9 +25,10 @@ use crate::federation::{
     PEERS_MAX, Peer, PeerTerms, Received, ReceivedInstance, Resync, SWEEP_MAX, StreamId, Sweep, TenantPair,
     Unreadable,
 };
+use crate::health::lifetime::Presence;
 use crate::history::ChangeKind;
 use crate::ids::{ClusterTime, InstanceId, LeaseId, PeerName, Revision, TenantId, WallTime};
-use crate::instance::{Instance, Presence, RareFields};
+use crate::instance::{Instance, RareFields};
 use crate::query::selector::Requirement;
 use crate::registration::Visibility;
 

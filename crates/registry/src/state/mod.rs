@@ -86,6 +86,7 @@ pub use write::check_reported_size;
 
 use crate::command::{Command, Outcome, Proposal};
 use crate::digest::{self, Digest, RowSum};
+use crate::health::apply::checked_leases::CheckedLeases;
 use crate::health::apply::suspects::Suspects;
 use crate::history::{ChangeKind, Floor, Form, History, HistoryLimits, Record};
 use crate::ids::{ClusterTime, Edition, Epoch, InstanceId, LeaseId, Revision, TenantId, Term, WallTime};
@@ -132,6 +133,7 @@ pub struct State {
     /// Never iterated, because its order differs between nodes.
     shared_texts: shared_texts::SharedTexts,
     schedule: Schedule,
+    pub(crate) checked_leases: CheckedLeases,
     /// Instances that protection keeps although they are silent.
     pub(crate) suspects: Suspects,
 
@@ -190,6 +192,7 @@ impl State {
             leases: LeaseTable::default(),
             shared_texts: shared_texts::SharedTexts::default(),
             schedule: Schedule::default(),
+            checked_leases: CheckedLeases::new(),
             suspects: Suspects::default(),
             sessions: BTreeMap::new(),
             edition: Edition(0),
@@ -253,9 +256,6 @@ impl State {
             Command::ChangeSetting { tenant, change, by: _ } => {
                 self.change_setting(tenant, change).map(Outcome::TenantSetting)
             }
-            Command::Observe { tenant, id, lease, verdict } => {
-                self.observe(tenant, id, *lease, Some(*verdict)).map(|revision| Outcome::Observed { revision })
-            }
             Command::Unanswered { tenant, subject, finding } => {
                 self.unanswered(tenant, subject, finding).map(|revision| Outcome::Observed { revision })
             }
@@ -263,9 +263,6 @@ impl State {
             Command::StoreKeys(fetch) => self.store_keys(fetch).map(Outcome::TenantSetting),
             Command::Signatures(command) => self.change_signatures(command),
             Command::Federation(command) => self.apply_federation(command),
-            Command::ForgetObserved { tenant, id, lease } => {
-                self.observe(tenant, id, *lease, None).map(|revision| Outcome::Observed { revision })
-            }
             Command::SetMaintenance { tenant, id, maintenance, by } => {
                 self.set_maintenance(tenant, id, maintenance.as_ref(), by.as_ref()).map(Outcome::TenantSetting)
             }
@@ -401,7 +398,7 @@ impl State {
         self.lease_slot(lease).map(|slot| self.entry(slot).deadline)
     }
 
-    fn lease_slot(&self, lease: LeaseId) -> Option<Slot> {
+    pub(crate) fn lease_slot(&self, lease: LeaseId) -> Option<Slot> {
         self.leases.slot(lease)
     }
 
@@ -509,6 +506,7 @@ impl State {
             self.leases.insert(*lease, slot);
         }
         self.tables.machines.table_mut().add_instance(slot, &instance);
+        self.note_lease(&instance, deadline);
         let (scheduled, deadline_position) = (ClusterTime(0), delta::DeadlinePosition::default());
         self.entries[slot as usize] = Some(Entry { instance, deadline, scheduled, ttl_ms, deadline_position });
         self.schedule(slot);
@@ -540,6 +538,7 @@ impl State {
 
         if instance.lease != before.lease {
             self.leases.insert(instance.lease, slot);
+            self.note_lease(&instance, deadline);
             let kept = instance.rare.superseded();
             let forgotten = before.rare.superseded().iter().filter(|lease| !kept.contains(lease));
             forgotten.for_each(|lease| self.leases.remove(*lease));

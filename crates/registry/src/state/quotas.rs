@@ -5,7 +5,8 @@ use std::ops::Bound;
 
 use super::State;
 use crate::command::Refusal;
-use crate::health::checks::{Check, NewCheck, Subject};
+use crate::health::changes::{NewCheck, Subject};
+use crate::health::checks::Check;
 use crate::ids::TenantId;
 use crate::index::Slot;
 use crate::quota::{Quota, QuotaKind, Usage, instance_bytes};

@@ -13,7 +13,7 @@ use super::tables::{Row, RowFormat};
 use crate::access::Reach;
 use crate::command::Refusal;
 use crate::digest::DigestFields;
-use crate::health::OrderKind;
+use crate::health::orders::OrderKind;
 use crate::ids::TenantId;
 use crate::scopes::AccessMode;
 use crate::tenant_setting::{SettingChange, SettingContent, SettingKey, SettingOutcome};

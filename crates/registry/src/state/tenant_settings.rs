@@ -9,8 +9,9 @@ use super::tables::Table;
 use crate::alerting::{AlertProgress, AlertTarget};
 use crate::command::Refusal;
 use crate::digest::{self, RowSum};
+use crate::health::checks::TenantChecks;
+use crate::health::orders::{Order, OrderKind, OrderTerms, Orders, REASON_BYTES_MAX};
 use crate::health::protection::{Protection, ProtectionState};
-use crate::health::{Order, OrderKind, Orders, REASON_BYTES_MAX, TenantChecks};
 use crate::history::ChangeKind;
 use crate::ids::{InstanceId, OwnerName, TargetName, TenantId};
 use crate::index::property::Property;
@@ -241,7 +242,7 @@ impl SettingsTable {
 
     pub(crate) fn orders_of_absent(&self, tenant: &TenantId, id: &str) -> Option<Orders> {
         let (order, of) = self.tenants.get(tenant)?.absent.get(id)?;
-        Some(Orders { by_operator: of.is_some(), ..Orders::for_unregistered(order.clone()) })
+        Some(Orders::default().with(OrderTerms::of_id(of.is_some()), Some(order.clone())))
     }
 
     pub(crate) fn has_trusted_owners(&self, tenant: &TenantId) -> bool {
@@ -362,7 +363,7 @@ impl Table for SettingsTable {
     fn assert_consistent(&self, state: &State) {
         let mut in_maintenance: BTreeMap<&TenantId, usize> = BTreeMap::new();
         for entry in state.entries.iter().flatten() {
-            if entry.instance.rare.orders().maintenance.is_some() {
+            if entry.instance.rare.orders().get(&OrderTerms::MAINTENANCE).is_some() {
                 *in_maintenance.entry(&entry.instance.tenant).or_default() += 1;
             }
         }
@@ -550,7 +551,7 @@ impl State {
         let settings = self.tables.settings.table_mut();
         settings.tenants.values_mut().for_each(|own| own.in_maintenance = own.absent.len());
         for entry in self.entries.iter().flatten() {
-            if entry.instance.rare.orders().maintenance.is_some() {
+            if entry.instance.rare.orders().get(&OrderTerms::MAINTENANCE).is_some() {
                 settings.count_maintenance(&entry.instance.tenant, true);
             }
         }

@@ -1,4 +1,4 @@
-//! Registration, renewal, heartbeats and deregistration, and the maintenance that clients order for their instances.
+//! Registration, renewal, heartbeats and deregistration.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -8,20 +8,20 @@ use super::{Signing, State};
 use crate::access::Actor;
 use crate::command::{Condition, HeartbeatOutcome, LeaseSet, Outcome, Refusal, Registered, RegisteredStatus};
 use crate::digest;
+use crate::health::Health;
 use crate::health::apply::check_rows::CheckKey;
 use crate::health::apply::checks::Registrant;
-use crate::health::apply::silence::OWN_CHECK;
-use crate::health::checks::RegisteredChecks;
-use crate::health::{Health, Observed, OrderKind, Verdict};
+use crate::health::changes::RegisteredChecks;
+use crate::health::checks::UNNAMED_CHECK;
+use crate::health::lifetime::Presence;
 use crate::history::ChangeKind;
 use crate::ids::{ClusterTime, InstanceId, LeaseId, PrincipalId, Revision, TenantId};
 use crate::index::Slot;
-use crate::instance::{Instance, Presence, RareFields};
+use crate::instance::{Instance, RareFields};
 use crate::metadata::Metadata;
 use crate::packed_registration::LARGE_TEXT_BYTES_MIN;
 use crate::quota::registration_bytes;
 use crate::registration::{PackedRegistration, Status};
-use crate::tenant_setting::SettingOutcome;
 
 /// How much metadata heartbeats may add to one instance: as much as a registration may hold. Each heartbeat can bring
 /// new keys, so without a limit an instance could grow forever.
@@ -164,7 +164,7 @@ impl State {
         health: Health,
     ) {
         self.tally.replaced += 1;
-        self.end_silence(&CheckKey::of(self.instance(slot), OWN_CHECK));
+        self.end_silence(&CheckKey::of(self.instance(slot), UNNAMED_CHECK));
         let revision = self.next_revision();
         let tenant = self.instance(slot).tenant.clone();
         let same = Some(&self.instance(slot).registration).filter(|before| *before == registration).cloned();
@@ -262,7 +262,7 @@ impl State {
     }
 
     /// Changes what the instance reports, and renews its lease, as one visible change.
-    fn report(&mut self, slot: Slot, reported_status: Status, rare: RareFields) {
+    pub(crate) fn report(&mut self, slot: Slot, reported_status: Status, rare: RareFields) {
         let before = self.instance(slot);
         let instance = Instance { reported_status, rare, presence: Presence::Present, ..Instance::clone(before) };
         let instance = self.marked(slot, instance);
@@ -270,33 +270,6 @@ impl State {
         let deadline = self.renewed_deadline(slot);
         let revision = self.next_revision();
         self.change(slot, Instance { revision, ..instance }, deadline, kind);
-    }
-
-    /// Records or forgets the result of a health check. A repeated result changes nothing and takes no revision.
-    pub(super) fn observe(
-        &mut self,
-        tenant: &TenantId,
-        id: &InstanceId,
-        lease: LeaseId,
-        verdict: Option<Verdict>,
-    ) -> Result<Revision, Refusal> {
-        let slot = self.slot(tenant, id.as_str()).ok_or(Refusal::NotRegistered)?;
-        self.check_lease(slot, Some(lease))?;
-        let before = self.instance(slot).clone();
-        self.end_silence(&CheckKey::of(&before, OWN_CHECK));
-        let same = before.rare.observed().filter(|observed| Some(observed.verdict) == verdict);
-        let rare = before.rare.with_observed(same.or(verdict.map(|verdict| Observed { verdict, since: self.wall })));
-        if self.is_parked(&before) && verdict.and_then(|verdict| before.is_renewed_by(verdict)) == Some(true) {
-            // Otherwise an expiry could remove the instance before the renewal of the same check arrives.
-            self.report(slot, before.reported_status, rare);
-        } else {
-            self.change_within(slot, Instance { rare, ..Instance::clone(&before) });
-        }
-        if before.presence == Presence::Suspect && self.lapses_by_answer(self.instance(slot)) {
-            self.lapse(slot, self.now);
-            return Ok(self.revision);
-        }
-        Ok(self.instance(slot).revision)
     }
 
     pub(super) fn deregister(
@@ -319,23 +292,6 @@ impl State {
         }
         self.tally.deregistered += 1;
         Ok(Outcome::Deregistered { revision: self.remove_instance(slot, ChangeKind::Deregistered) })
-    }
-
-    /// Starts or ends the maintenance of a registered instance that the actor may change. Without `maintenance`, it
-    /// ends.
-    pub(super) fn set_maintenance(
-        &mut self,
-        tenant: &TenantId,
-        id: &InstanceId,
-        maintenance: Option<&Option<Box<str>>>,
-        by: Option<&Actor>,
-    ) -> Result<SettingOutcome, Refusal> {
-        let slot = self.slot(tenant, id.as_str()).ok_or(Refusal::NotRegistered)?;
-        self.check_actor(slot, by)?;
-        match maintenance {
-            Some(reason) => self.give_order(tenant, id, OrderKind::Maintenance, reason.as_deref(), false),
-            None => self.lift_order(tenant, id, OrderKind::Maintenance),
-        }
     }
 
     /// Removes an instance as one visible change.

@@ -5,8 +5,8 @@ use crate::binding::{Binding, BindingKey, BindingRule, IdentitySource, Issuer};
 use crate::state::KeyOrigin;
 use crate::{
     AccessTokenId, Basis, CheckDefinition, CheckSecret, CheckSource, CheckState, ClientOrder, DefinitionKey,
-    DefinitionName, JoinTokenId, Lifetime, MetadataValue, NewCheck, OwnerKey, PrincipalId, Reach, Revision,
-    ServiceName, SignatureMode, UnansweredCheck, WriteScope,
+    DefinitionName, JoinTokenId, LifetimeChoice, MetadataValue, NewCheck, OwnerKey, PrincipalId, Reach, Revision,
+    ServiceName, SignatureMode, WriteScope,
 };
 
 /// A command in each stored form.
@@ -64,10 +64,10 @@ fn others() -> Vec<Command> {
         Command::AccessToken(AccessTokenCommand::Revoke { id: AccessTokenId(7), within: Reach::All }),
         setting.clone(),
         setting.by(actor),
-        Command::Observe { tenant: tenant.clone(), id: id.clone(), lease, verdict: Verdict::Degraded },
+        Command::observe_unnamed(tenant.clone(), id.clone(), lease, CheckState::Warning),
         Command::Signatures(SignatureCommand::SetMode { tenant: tenant.clone(), mode: None }),
         Command::Federation(FederationCommand::Sweep { limit: 8 }),
-        Command::ForgetObserved { tenant, id, lease },
+        Command::observe_unnamed(tenant, id, lease, CheckState::NotRun),
     ]
 }
 
@@ -82,7 +82,7 @@ pub(super) fn health() -> Vec<Command> {
         NewCheck { definition, secret: Some(CheckSecret::new("s")), first: CheckState::Unchecked, output: "".into() }
     };
     let (checks, machine) = (vec![check(CheckSource::Reports { ttl_ms: 5 })], Some("m".into()));
-    let checks = RegisteredChecks { checks, replace: true, machine, lifetime: Lifetime::LeaseOrChecks };
+    let checks = RegisteredChecks { checks, replace: true, machine, lifetime: LifetimeChoice::LeaseOrChecks };
     let of = |subject, change| Command::Health { tenant: tenant.clone(), subject, change, by: None };
     let own = |change| of(Subject::Instance(id.clone()), change);
     let order =
@@ -90,7 +90,7 @@ pub(super) fn health() -> Vec<Command> {
     let change = SettingChange::OperatorMaintenance { id: id.clone(), reason: None };
     vec![
         Command::register(tenant.clone(), registration, Condition::None).with_checks(checks),
-        own(HealthChange::PutCheck(check(CheckSource::Nodes { spec: "p".into() }).into())),
+        own(HealthChange::PutCheck(check(CheckSource::Nodes { spec: "p".to_owned().into() }).into())),
         own(HealthChange::PutCheck(check(CheckSource::Fixed).into())),
         own(HealthChange::RemoveCheck { id: "c".into() }),
         own(HealthChange::Report { id: "c".into(), state: CheckState::Passing, output: "o".into() }),
@@ -138,19 +138,20 @@ pub(super) fn bindings() -> Vec<Command> {
 pub(super) fn check_rules() -> Vec<Command> {
     let tenant = || TenantId::parse("t").expect("a name");
     let subject = || Subject::Instance(InstanceId::parse("i").expect("a name"));
-    let unanswered = |check, basis| {
-        let finding = Box::new(Unanswered { check, basis, wait_ms: 9 });
+    let unanswered = |id: &str, output: &str, basis| {
+        let (id, state, output) = (id.into(), CheckState::Critical, output.into());
+        let finding = Box::new(crate::Unanswered { id, version: 4, state, output, basis, wait_ms: 9 });
         Command::Unanswered { tenant: tenant(), subject: subject(), finding }
     };
-    let source = CheckSource::Nodes { spec: r#"{"url":"/"}"#.into() };
+    let source = CheckSource::Nodes { spec: r#"{"url":"/"}"#.to_owned().into() };
     let definition =
         CheckDefinition { id: "c".into(), name: "".into(), notes: "".into(), source, remove_after_ms: None };
     let relative = NewCheck { definition, secret: None, first: CheckState::Unchecked, output: "".into() };
     let (put, remove) = (HealthChange::PutCheck(relative.into()), HealthChange::RemoveCheck { id: "c".into() });
     let mode = SignatureMode::Required;
     vec![
-        unanswered(UnansweredCheck::Registration { lease: LeaseId(4), verdict: Verdict::Error }, Basis::Silence),
-        unanswered(UnansweredCheck::Named { id: "c".into(), version: 4, output: "o".into() }, Basis::Obstacle),
+        unanswered(UNNAMED_CHECK, "", Basis::Silence),
+        unanswered("c", "o", Basis::Obstacle),
         Command::AdoptCheckRules,
         Command::HealthInMode { tenant: tenant(), subject: subject(), change: remove, by: None, mode },
         Command::Health { tenant: tenant(), subject: subject(), change: put, by: None },

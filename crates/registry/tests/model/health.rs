@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use rollcall_registry::state::MemoryCheckpoint;
 use rollcall_registry::{
     CheckDefinition, CheckSecret, CheckSource, CheckState, ClientOrder, ClusterTime, Command, Condition,
-    HealthChange, InstanceId, Lifetime, NewCheck, Options, OrderKind, Proposal, RegisteredChecks, Registration,
+    HealthChange, InstanceId, LifetimeChoice, NewCheck, Options, OrderKind, Proposal, RegisteredChecks, Registration,
     ServiceName, SettingChange, State, Status, Subject, TenantId, Term, WallTime,
 };
 
@@ -76,7 +76,7 @@ impl Model {
                     (ServiceName::parse("web").expect("a name"), random.pick(&["http://a", "http://b"]));
                 let registration = Registration::new(id(name), service, url, LEASE_MS).pack();
                 let (checks, machine) = (vec![new_check(check, state)], Some(machine.into()));
-                let checks = RegisteredChecks { checks, replace, machine, lifetime: Lifetime::LeaseOrChecks };
+                let checks = RegisteredChecks { checks, replace, machine, lifetime: LifetimeChoice::LeaseOrChecks };
                 Command::register(tenant(), registration, Condition::None).with_checks(checks)
             }
             4 => {

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use rollcall_registry::visibility::ALLOWED_REQUESTERS;
 use rollcall_registry::{
-    AccessToken, AccessTokenId, Actor, Admission, ChangeKind, ClusterTime, Command, Compatibility, Condition,
-    Defined, Definition, DefinitionChange, DefinitionContent, DefinitionKey, DefinitionName, DefinitionRefusal,
-    Edition, HealthChange, HeartbeatOutcome, Instance, InstanceId, JoinToken, JoinTokenCommand, JoinTokenId,
-    JoinTokenRefusal, LeaseId, LeaseSet, Metadata, MetadataValue, Observed, Orders, Outcome, PackedRegistration,
-    Pair, Presence, PrincipalId, Proposal, Ranking, Refusal, Registered, RegisteredStatus, Registration, Revision,
-    Signing, Sort, Status, Subject, TenantId, Term, Visibility, WallTime, WriteScope,
+    AccessToken, AccessTokenId, Actor, Admission, ChangeKind, CheckState, ClusterTime, Command, Compatibility,
+    Condition, Defined, Definition, DefinitionChange, DefinitionContent, DefinitionKey, DefinitionName,
+    DefinitionRefusal, Edition, HealthChange, HeartbeatOutcome, Instance, InstanceId, JoinToken, JoinTokenCommand,
+    JoinTokenId, JoinTokenRefusal, LeaseId, LeaseSet, Metadata, MetadataValue, OrderTerms, Orders, Outcome,
+    PackedRegistration, Pair, Presence, PrincipalId, Proposal, Ranking, Refusal, Registered, RegisteredStatus,
+    Registration, Revision, Signing, Sort, Status, Subject, TenantId, Term, Visibility, WallTime, WriteScope,
 };
 
 use crate::access;
@@ -48,7 +48,7 @@ pub(crate) struct Entry {
     pub(crate) superseded: Vec<LeaseId>,
     pub(crate) registered_by: Option<PrincipalId>,
     pub(crate) orders: Orders,
-    pub(crate) observed: Option<Observed>,
+    pub(crate) observed: Option<(CheckState, WallTime)>,
 }
 
 impl Entry {
@@ -89,7 +89,7 @@ impl Entry {
             && self.superseded == instance.rare.superseded()
             && self.registered_by.as_ref() == instance.rare.registered_by()
             && self.orders == *instance.rare.orders()
-            && self.observed == instance.rare.observed()
+            && self.observed == instance.rare.checks().unnamed().map(|check| (check.state, check.since))
     }
 }
 
@@ -131,6 +131,12 @@ impl Model {
 
     fn command(&mut self, term: Term, command: &Command) -> Result<Outcome, Refusal> {
         match command {
+            Command::Health {
+                tenant,
+                subject: Subject::Instance(id),
+                change: HealthChange::Observe { version, state, .. },
+                ..
+            } => self.observe(tenant, id, LeaseId(*version), *state),
             Command::Health { tenant, subject: Subject::Instance(id), change: HealthChange::Order(order), by } => {
                 self.client_order(&(tenant.clone(), id.clone()), order, by.as_ref())
             }
@@ -182,8 +188,6 @@ impl Model {
                 self.define(tenant, change).map(Outcome::Defined).map_err(Refusal::Definition)
             }
             Command::ChangeSetting { tenant, change, by: _ } => self.rule(tenant, change),
-            Command::Observe { tenant, id, lease, verdict } => self.observe(tenant, id, *lease, Some(*verdict)),
-            Command::ForgetObserved { tenant, id, lease } => self.observe(tenant, id, *lease, None),
         }
     }
 
@@ -425,7 +429,7 @@ impl Model {
                 }
                 let mut orders = before.orders.clone();
                 if before.registration.name != fresh.registration.name {
-                    orders.client = None;
+                    orders.set(OrderTerms::OF_CLIENT, None);
                 }
                 let (created, registered_at) = (before.created, before.registered_at);
                 let after = Entry { created, registered_at, superseded, orders, ..fresh };

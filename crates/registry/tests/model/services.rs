@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use rollcall_registry::state::MemoryCheckpoint;
 use rollcall_registry::{
     Cause, CheckDefinition, CheckSource, CheckState, ClientOrder, ClusterTime, Command, Condition, DOWN_MS_MAX, Down,
-    EndedBy, HealthChange, InstanceId, LeaseId, Lifetime, Metadata, MetadataValue, NewCheck, Options, OrderFilter,
-    Outcome, Proposal, Refusal, RegisteredChecks, RegisteredStatus, Registration, ServiceName, SettingChange, State,
-    Status, Subject, TenantId, Term, Verdict, VersionRange, Viewer, WallTime, marks,
+    EndedBy, HealthChange, InstanceId, LeaseId, LifetimeChoice, Metadata, MetadataValue, NewCheck, Options,
+    OrderFilter, Outcome, Proposal, Refusal, RegisteredChecks, RegisteredStatus, Registration, ServiceName,
+    SettingChange, State, Status, Subject, TenantId, Term, VersionRange, Viewer, WallTime, marks,
 };
 
 use crate::random::Random;
@@ -144,7 +144,7 @@ fn failed_first_check_counts_only_if_the_service_was_just_down() {
         world.apply([Command::register(tenant(), checked.pack(), Condition::None)]);
         assert!(world.down().is_empty());
         let lease = LeaseId(world.state.revision().0);
-        world.apply([Command::Observe { tenant: tenant(), id: id("b"), lease, verdict: Verdict::Error }]);
+        world.apply([Command::observe_unnamed(tenant(), id("b"), lease, CheckState::Critical)]);
         assert_eq!((world.offered(), world.down().get("web").copied()), (0, cause));
     }
 }
@@ -190,7 +190,7 @@ fn register_with_check(instance: &str, first: CheckState) -> Command {
             checks: vec![check],
             replace: true,
             machine: None,
-            lifetime: Lifetime::Lease,
+            lifetime: LifetimeChoice::Lease,
         }));
     }
     command

@@ -4,9 +4,9 @@ use rollcall_registry::registration::JsonText;
 use rollcall_registry::state::MemoryCheckpoint;
 use rollcall_registry::{
     Basis, CheckDefinition, CheckScope, CheckSecret, CheckSource, CheckState, ClusterTime, Command, Condition,
-    HealthChange, InstanceId, LeaseId, LeaseSet, Lifetime, NewCheck, Options, Presence, Proposal, Protection, Quota,
-    RegisteredChecks, Registration, ServiceName, SettingChange, State, Subject, TenantChecks, TenantId, Term,
-    Unanswered, UnansweredCheck, Verdict, WallTime,
+    HealthChange, InstanceId, LeaseId, LeaseSet, LifetimeChoice, NewCheck, Options, Presence, Proposal, Protection,
+    Quota, RegisteredChecks, Registration, ServiceName, SettingChange, State, Subject, TenantChecks, TenantId, Term,
+    Unanswered, Verdict, WallTime,
 };
 
 use crate::random::Random;
@@ -22,7 +22,9 @@ fn new_check(random: &mut Random) -> NewCheck {
     let source = match random.below(8) {
         0 => CheckSource::Fixed,
         1..4 => CheckSource::Reports { ttl_ms: random.pick(&[1_000, 4_000]) },
-        _ => CheckSource::Nodes { spec: random.pick(&[r#"{"url":"/"}"#, r#"{"url":"http://a/"}"#]).into() },
+        _ => {
+            CheckSource::Nodes { spec: random.pick(&[r#"{"url":"/"}"#, r#"{"url":"http://a/"}"#]).to_owned().into() }
+        }
     };
     let (id, remove_after_ms) = (random.pick(&["x", "y"]).into(), random.pick(&[None, Some(700), Some(3_000)]));
     let definition = CheckDefinition { id, name: "".into(), notes: "".into(), source, remove_after_ms };
@@ -60,26 +62,26 @@ fn command(random: &mut Random, registry: &State) -> Command {
                 checks: (0..random.below(3)).map(|_| new_check(random)).collect(),
                 replace: random.once_in(4),
                 machine: random.once_in(2).then_some(machine),
-                lifetime: random.pick(Lifetime::ALL),
+                lifetime: random.pick(LifetimeChoice::ALL),
             };
             return Command::register(tenant, same.unwrap_or(registration.pack()), Condition::None)
                 .with_checks(checks);
         }
         5 => return Command::ChangeSetting { tenant, change: setting(random), by: None },
         6 if random.once_in(4) => return Command::EndOutage,
-        6 => return Command::ForgetObserved { tenant, id, lease },
-        7..9 => return Command::Observe { tenant, id, lease, verdict: random.pick(&Verdict::ALL[..4]) },
+        6 => return Command::observe_unnamed(tenant, id, lease, CheckState::NotRun),
+        7..9 => return Command::observe_unnamed(tenant, id, lease, random.pick(&Verdict::ALL[..4]).into()),
         9..11 => return Command::Renew { tenant, leases: LeaseSet::new(vec![lease]), by: None },
         11..19 => {
-            let check = match random.once_in(4) {
-                true => UnansweredCheck::Registration { lease, verdict: random.pick(&Verdict::ALL[..3]) },
-                false => UnansweredCheck::Named { id: check, version, output },
+            let (id, version, state, output) = match random.once_in(4) {
+                true => ("".into(), lease.0, random.pick(&Verdict::ALL[..3]).into(), "".into()),
+                false => (check, version, CheckState::Critical, output),
             };
             let basis = random.pick(&[Basis::Silence, Basis::Silence, Basis::Obstacle]);
             return Command::Unanswered {
                 tenant,
                 subject,
-                finding: Unanswered { check, basis, wait_ms: 500 }.into(),
+                finding: Unanswered { id, version, state, output, basis, wait_ms: 500 }.into(),
             };
         }
         19..21 => HealthChange::PutCheck(new_check(random).into()),

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use rollcall_registry::tenant_setting::Departed;
 use rollcall_registry::{
-    Actor, AlertForm, AlertProgress, AlertSecret, AlertTarget, ChangeKind, CheckScope, ClientOrder, Command,
-    InstanceId, LeaseId, Location, Observed, Order, OrderKind, Orders, Outcome, OwnerName, Presence, Quota,
-    QuotaKind, RankWeights, Ranking, Refusal, Registration, Revision, SettingChange, SettingContent, SettingOutcome,
-    State, Status, TargetName, TenantChecks, TenantId, TenantSetting, Trust, Verdict, Visibility, WallTime,
+    Actor, AlertForm, AlertProgress, AlertSecret, AlertTarget, ChangeKind, CheckScope, CheckState, ClientOrder,
+    Command, InstanceId, LeaseId, Location, Order, OrderKind, OrderTerms, Orders, Outcome, OwnerName, Presence,
+    Quota, QuotaKind, RankWeights, Ranking, Refusal, Registration, Revision, SettingChange, SettingContent,
+    SettingOutcome, State, Status, TargetName, TenantChecks, TenantId, TenantSetting, Trust, Verdict, Visibility,
+    WallTime,
 };
 
 use crate::model::{Entry, Key, Model, check_actor, check_lease};
@@ -64,16 +65,15 @@ impl TenantSettings {
 /// The status that clients see. Unlike the state machine, it starts with the weakest rule, and each later rule
 /// overwrites it.
 pub(crate) fn shown_status(entry: &Entry) -> Status {
-    let mut shown = match entry.observed.map(|observed| observed.verdict) {
-        None | Some(Verdict::Healthy) => Status::Active,
-        Some(Verdict::NoAddress | Verdict::NoRoute | Verdict::NoAuthority | Verdict::NoCertificate) => Status::Active,
-        Some(Verdict::Degraded) => Status::Degraded,
-        Some(Verdict::Error) => Status::Error,
+    let mut shown = match entry.observed {
+        Some((CheckState::Warning, _)) => Status::Degraded,
+        Some((CheckState::Critical, _)) => Status::Error,
+        _ => Status::Active,
     };
     if entry.status != Status::Active && !(entry.status == Status::Degraded && shown == Status::Error) {
         shown = entry.status;
     }
-    if entry.orders.maintenance.is_some() || entry.orders.drain.is_some() || entry.orders.client.is_some() {
+    if !entry.orders.is_empty() {
         shown = Status::Maintenance;
     }
     if entry.presence == Presence::Lapsed { Status::Offline } else { shown }
@@ -84,15 +84,16 @@ fn renewed_order(before: Option<&Order>, reason: Option<Box<str>>, wall: WallTim
     Order { reason, since: before.map_or(wall, |before| before.since) }
 }
 
+fn terms(kind: OrderKind) -> OrderTerms {
+    if kind == OrderKind::Drain { OrderTerms::DRAIN } else { OrderTerms::MAINTENANCE }
+}
+
 fn set(orders: &mut Orders, kind: OrderKind, order: Option<Order>) {
-    match kind {
-        // An operator ends the client's maintenance too.
-        OrderKind::Maintenance if order.is_none() => {
-            *orders = Orders { drain: orders.drain.take(), ..Orders::default() };
-        }
-        OrderKind::Maintenance => (orders.maintenance, orders.by_operator) = (order, true),
-        OrderKind::Drain => orders.drain = order,
+    // An operator ends the client's maintenance too.
+    if kind == OrderKind::Maintenance && order.is_none() {
+        orders.set(OrderTerms::OF_CLIENT, None);
     }
+    orders.set(terms(kind), order);
 }
 
 impl Model {
@@ -173,8 +174,8 @@ impl Model {
         check_actor(&entry, by)?;
         let mut after = entry.clone();
         after.status = order.reported.unwrap_or(entry.status);
-        after.orders.client =
-            order.maintenance.clone().map(|reason| renewed_order(entry.orders.client.as_ref(), reason, self.wall));
+        let given = |reason| renewed_order(entry.orders.get(&OrderTerms::OF_CLIENT), reason, self.wall);
+        after.orders.set(OrderTerms::OF_CLIENT, order.maintenance.clone().map(given));
         if after != entry {
             self.change_within(key, &entry, after);
         }
@@ -199,7 +200,7 @@ impl Model {
             return Ok(Outcome::TenantSetting(SettingOutcome { changed, revision: self.revision() }));
         };
         let mut after = entry.clone();
-        set(&mut after.orders, kind, change(entry.orders.get(kind), wall));
+        set(&mut after.orders, kind, change(entry.orders.get(&terms(kind)), wall));
         let changed = after.orders != entry.orders;
         if changed {
             self.change_within(&key, &entry, after);
@@ -212,13 +213,13 @@ impl Model {
         tenant: &TenantId,
         id: &InstanceId,
         lease: LeaseId,
-        verdict: Option<Verdict>,
+        state: CheckState,
     ) -> Result<Outcome, Refusal> {
         let key = (tenant.clone(), id.clone());
         let entry = self.instances.get(&key).ok_or(Refusal::NotRegistered)?.clone();
         check_lease(&entry, Some(lease))?;
-        if entry.observed.map(|observed| observed.verdict) != verdict {
-            let observed = verdict.map(|verdict| Observed { verdict, since: self.wall });
+        if entry.observed.map_or(CheckState::NotRun, |(state, _)| state) != state {
+            let observed = (state != CheckState::NotRun).then_some((state, self.wall));
             self.change_within(&key, &entry, Entry { observed, ..entry.clone() });
         }
         Ok(Outcome::Observed { revision: self.instances[&key].revision })
@@ -254,14 +255,14 @@ impl Model {
         match self.settings.absent.get(key).cloned() {
             Some((order, of)) if of.service.as_deref() == Some(registration.name.as_str()) => {
                 self.settings.absent.remove(key);
-                Orders { maintenance: Some(order), by_operator: true, ..Orders::default() }
+                Orders::default().with(OrderTerms::MAINTENANCE, Some(order))
             }
             _ => Orders::default(),
         }
     }
 
     pub(crate) fn keep_orders(&mut self, key: &Key, Entry { orders, registration, .. }: &Entry) {
-        if let Some(order) = orders.maintenance.clone() {
+        if let Some(order) = orders.get(&OrderTerms::MAINTENANCE).cloned() {
             let service = Some(registration.name.as_str().into());
             let was_open = matches!(registration.visibility, Visibility::Public | Visibility::Internal);
             self.settings.absent.insert(key.clone(), (order, Departed { service, was_open }));
@@ -363,9 +364,9 @@ pub(crate) fn command(random: &mut Random, revision: u64) -> Command {
         0 | 1 => {
             let lease = LeaseId((revision + 1).saturating_sub(random.below(12)));
             if random.once_in(4) {
-                return Command::ForgetObserved { tenant, id: id(random), lease };
+                return Command::observe_unnamed(tenant, id(random), lease, CheckState::NotRun);
             }
-            return Command::Observe { tenant, id: id(random), lease, verdict: random.pick(Verdict::ALL) };
+            return Command::observe_unnamed(tenant, id(random), lease, random.pick(Verdict::ALL).into());
         }
         2 | 3 => {
             let reason = random.once_in(2).then(|| random.pick(&["a", "b"]).into());

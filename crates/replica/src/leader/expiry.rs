@@ -1,15 +1,14 @@
 //! The leader advances the cluster clock and expires leases.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rollcall_registry::{ClusterTime, Command, Outcome, Term};
 use tokio::time::{Instant, MissedTickBehavior};
 
+use crate::SubmitError;
 use crate::core::{Core, LeaderTime};
 use crate::leader::callers;
-use crate::replica::Replica;
 use crate::write::queue::{Haste, Request};
 
 /// How often the leader checks for expired leases. An expiry is late by at most this time.
@@ -80,18 +79,6 @@ impl ExpiryPace {
     }
 }
 
-impl Replica {
-    /// The term and the cluster clock, if this node leads and has applied the entries of all earlier leaders.
-    pub fn leader_clock(&self) -> Option<(Term, ClusterTime)> {
-        self.core.leader_time().map(|time| (Term(time.leader.term), time.now))
-    }
-
-    /// Until the next call, this node expires no lease whose deadline is after `up_to`.
-    pub fn limit_expiry(&self, up_to: ClusterTime) {
-        self.core.expiry_limit.store(up_to.0, Ordering::Relaxed);
-    }
-}
-
 pub(crate) async fn drive(core: Arc<Core>) {
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -111,7 +98,9 @@ pub(crate) async fn drive(core: Arc<Core>) {
         let Some(time) = core.leader_time() else {
             // Updates the order of deadlines a little at a time. Otherwise a new leader would have to process all
             // renewals at once.
-            core.registry.next_due_by(core.registry.read(|state| state.now()));
+            let now = core.registry.read(|state| state.now());
+            core.registry.next_due_by(now);
+            core.registry.renewals_without_failure(now);
             continue;
         };
         tokio::select! {
@@ -146,13 +135,16 @@ async fn expire(core: &Core, time: LeaderTime, pace: &mut ExpiryPace) {
     // The first expiry goes at once. Most often it is the only one.
     let (mut time, mut haste) = (Some(time), Haste::AtOnce);
     while let Some(LeaderTime { leader, expires_up_to: Some(up_to), .. }) = time
-        && let up_to = up_to.min(ClusterTime(core.expiry_limit.load(Ordering::Relaxed)))
         && let (limit, written) = (pace.next_limit(Instant::now()), core.registry.read(|state| state.now()))
         && let Some(request) =
             expire_request(Term(leader.term), up_to, limit, written, |by| core.registry.next_due_by(by))
         && !callers::have_just_stopped(core)
     {
         let deadline = Instant::now() + Duration::from_millis(core.options.election_timeout_ms_max);
+        if let Err(error) = renew_without_failure(core, up_to).await {
+            tracing::debug!(%error, "cannot renew the leases whose checks have not failed");
+            return;
+        }
         let applied_before = time_applying(core);
         match core.queue.submit_with(request, haste, deadline).await {
             Ok(answer) => {
@@ -169,6 +161,22 @@ async fn expire(core: &Core, time: LeaderTime, pace: &mut ExpiryPace) {
             }
         }
         time = core.leader_time();
+    }
+}
+
+/// A lease that a check renews expires only after that check has failed (P18).
+async fn renew_without_failure(core: &Core, up_to: ClusterTime) -> Result<(), SubmitError> {
+    loop {
+        let commands = core.registry.renewals_without_failure(up_to);
+        if commands.is_empty() {
+            return Ok(());
+        }
+        let count =
+            |command: &Command| if let Command::Renew { leases, .. } = command { leases.as_slice().len() } else { 0 };
+        core.meters.leases_spared.add(commands.iter().map(count).sum::<usize>() as u64);
+        let deadline = Instant::now() + Duration::from_millis(core.options.election_timeout_ms_max);
+        let request = Request { commands, once: Vec::new(), local_only: true };
+        core.queue.submit_with(request, Haste::AtOnce, deadline).await?;
     }
 }
 

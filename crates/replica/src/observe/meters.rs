@@ -26,6 +26,7 @@ pub struct Meters {
     pub autopilot_removals: Counter,
     pub digest_comparisons: Counter,
     pub outages: Counter,
+    pub leases_spared: Counter,
 }
 
 impl Meters {
@@ -40,6 +41,7 @@ impl Meters {
             snapshots_received: Counter::default(),
             autopilot_removals: Counter::default(),
             digest_comparisons: Counter::default(),
+            leases_spared: Counter::default(),
             outages: Counter::default(),
         }
     }

@@ -415,7 +415,7 @@ impl Reader {
         instance: &Instance,
     ) -> Result<PackedRegistration, RequestError> {
         // The check gets another version with another URL or secret, and the instance another lease with other content.
-        let version = instance.rare.checks().iter().find(|it| it.id() == SOURCE_CHECK).map(|it| it.version);
+        let version = instance.rare.named_checks().iter().find(|it| it.id() == SOURCE_CHECK).map(|it| it.version);
         let (key, stored) =
             (&format!("{:?}", (instance.key(), instance.created_revision, version)), instance.lease.0);
         let interval = Duration::from_millis(Source::interval_ms(instance.registration.ttl_ms()).into());

@@ -21,8 +21,8 @@ use futures_util::FutureExt;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use rollcall_api::{FederatedAnswer, FederatedSource, InstanceCheck};
-pub use rollcall_node::Moment;
 use rollcall_node::checks::InstanceDetails;
+pub use rollcall_node::{Moment, to_api_state};
 use rollcall_node::{RefreshResult, make_room, pause, rfc3339, to_api_orders};
 use rollcall_registry::{
     ClusterTime, Epoch, ForeignOrigin as Origin, HeartbeatOutcome, Instance, InstanceId, InstanceView, Page,
@@ -413,33 +413,32 @@ fn write_until_remaining_time(
 /// Writes what the status was derived from, unless it is simply the instance's own report.
 fn write_status_parts(json: &mut JsonWriter<'_>, instance: &Instance, checks: Option<&[InstanceCheck]>) {
     // An obstacle to a check does not affect the status. The member `check` shows it.
-    let observed = instance.rare.worst_result();
+    let worst = instance.rare.checks().worst();
+    let has_named_checks = !instance.rare.checks().with_names().is_empty();
     let orders = instance.rare.orders();
-    if orders.is_empty() && observed.is_none() {
+    if orders.is_empty() && worst.is_none() && !has_named_checks {
         return;
     }
     json.raw(r#","reported_status":"#).text(instance.reported_status.as_str());
     if !orders.is_empty() {
         write_member(json, r#","operator":"#, &to_api_orders(orders));
     }
-    if let Some(observed) = observed {
-        json.raw(r#","health":{"verdict":"#).text(observed.verdict.as_str());
-        json.raw(r#","since":"#).text(&rfc3339(observed.since)).raw("}");
+    if let Some((verdict, check)) = worst {
+        json.raw(r#","health":{"verdict":"#).text(verdict.as_str());
+        json.raw(r#","since":"#).text(&rfc3339(check.since)).raw("}");
     }
     if let Some(checks) = checks {
         write_member(json, r#","checks":"#, &checks);
-    } else if instance.rare.health().all_checks().next().is_some() {
+    } else if has_named_checks {
         write_named_checks(json, instance);
     }
 }
 
 fn write_named_checks(json: &mut JsonWriter<'_>, instance: &Instance) {
-    let own = instance.rare.checks().iter().map(|check| (check, None));
-    let of_machine = instance.rare.machine_checks().iter().map(|check| (check, instance.rare.machine()));
-    json.raw(r#","checks":["#).items(own.chain(of_machine), |json, (check, machine)| {
+    json.raw(r#","checks":["#).items(instance.rare.checks().with_names(), |json, check| {
         json.raw(r#"{"id":"#).text(check.id()).raw(r#","name":"#).text(&check.definition.name);
-        json.raw(r#","state":"#).text(check.state.as_str()).raw(r#","output":"#).text(&check.output);
-        if let Some(machine) = machine {
+        json.raw(r#","state":"#).text(to_api_state(check.state).as_str()).raw(r#","output":"#).text(&check.output);
+        if let Some(machine) = instance.rare.machine().filter(|_| check.is_copy) {
             json.raw(r#","machine":"#).text(machine);
         }
         json.raw(r#","since":"#).text(&rfc3339(check.since)).raw("}")

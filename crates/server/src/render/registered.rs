@@ -23,7 +23,8 @@ impl Renderer {
         let (view, moment) = node.read(by, |view| (view.get_by_lease(registered.lease), view.moment()));
         let is_same = |view: &InstanceView| {
             // A first result can arrive at once. Without its checks, the instance would look healthy (P16).
-            let is_checked = view.instance.revision > registered.revision && !view.instance.rare.checks().is_empty();
+            let is_checked =
+                view.instance.revision > registered.revision && !view.instance.rare.named_checks().is_empty();
             view.instance.lease == registered.lease && (view.instance.revision == registered.revision || is_checked)
         };
         let view = view.filter(is_same);

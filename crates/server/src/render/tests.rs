@@ -6,10 +6,10 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use rollcall_api as api;
 use rollcall_registry::{
-    Check, CheckDefinition, CheckSource, CheckState, ClusterTime, Coordinates, Epoch, Health, HeartbeatOutcome,
-    Instance, InstanceId, InstanceView, LeaseId, Metadata, MetadataValue, Observed, Order, Orders, Page, Presence,
-    RareFields, Registered, Registration, Revision, Score, ServiceName, Status, StatusStart, TenantId, Verdict,
-    WallClock, WallTime,
+    Check, CheckDefinition, CheckSource, CheckState, Checks, ClusterTime, Coordinates, Epoch, Health,
+    HeartbeatOutcome, Instance, InstanceId, InstanceView, LeaseId, Metadata, MetadataValue, Order, OrderTerms,
+    Orders, Page, Presence, RareFields, Registered, Registration, Revision, Score, ServiceName, Status, StatusStart,
+    TenantId, Verdict, WallClock, WallTime,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -33,7 +33,7 @@ fn service_object(view: &InstanceView, moment: Moment) -> api::Instance {
         latitude: degrees.map(|[latitude, _]| latitude),
         longitude: degrees.map(|[_, longitude]| longitude),
     };
-    let observed = instance.rare.observed().filter(|observed| observed.verdict != Verdict::NoAddress);
+    let observed = instance.rare.checks().unnamed().filter(|check| check.state != CheckState::NoAddress);
     let orders = instance.rare.orders();
     let is_worked_out = !orders.is_empty() || observed.is_some();
     let ttl_ms = u64::from(registration.ttl_ms);
@@ -81,7 +81,7 @@ fn service_object(view: &InstanceView, moment: Moment) -> api::Instance {
         reported_status: is_worked_out.then(|| instance.reported_status.as_str().parse().unwrap()),
         operator: (!orders.is_empty()).then(|| rollcall_node::to_api_orders(orders)),
         health: observed.map(|observed| api::HealthInfo {
-            verdict: observed.verdict.as_str().parse().unwrap(),
+            verdict: observed.state.verdict().unwrap().as_str().parse().unwrap(),
             since: rfc3339(observed.since),
         }),
         lease: api::LeaseInfo {
@@ -232,12 +232,13 @@ fn view(
         _ if lease % 2 == 1 => Verdict::NoAddress,
         _ => Verdict::Error,
     };
+    let unnamed = (flags & 16 == 16).then(|| Check::unnamed(verdict.into(), WallTime(registered_at)));
     let instance = Instance {
         tenant: TenantId::parse("default").unwrap(),
         registration: registration.pack(),
         rare: RareFields::new((flags & 1 == 1).then(|| registration::metadata_in(reported)), Vec::new(), None)
-            .with_orders(Orders { maintenance: order(4), drain: order(8), ..Orders::default() })
-            .with_observed((flags & 16 == 16).then_some(Observed { verdict, since: WallTime(registered_at) })),
+            .with_orders(Orders::default().with(OrderTerms::MAINTENANCE, order(4)).with(OrderTerms::DRAIN, order(8)))
+            .with_checks(|all| *all = Checks::new(unnamed, Vec::new(), Vec::new())),
         reported_status: status,
         presence: match flags & (2 | 128) {
             0 => Presence::Present,
@@ -494,15 +495,18 @@ fn p11_page_ends_before_it_is_too_large() {
 #[test]
 fn named_checks_and_the_author_of_an_order_explain_the_status() {
     let check = |id: &str, state, output: &str| {
-        let (id, source) = (id.into(), CheckSource::Nodes { spec: "{}".into() });
+        let (id, source) = (id.into(), CheckSource::Nodes { spec: "{}".to_owned().into() });
         let definition = CheckDefinition { id, name: "n".into(), notes: "".into(), source, remove_after_ms: None };
-        Check { definition: definition.into(), version: 0, state, output: output.into(), since: WallTime(0) }
+        Check::new(definition.into(), state, output, WallTime(0))
     };
     let rare = RareFields::default().with_health(Health {
-        orders: Orders { client: Some(Order { reason: None, since: WallTime(0) }), ..Orders::default() },
-        checks: vec![check("open", CheckState::Unchecked, "")],
+        orders: Orders::default().with(OrderTerms::OF_CLIENT, Some(Order { reason: None, since: WallTime(0) })),
+        checks: Checks::new(
+            None,
+            vec![check("open", CheckState::Unchecked, "")],
+            vec![check("disk", CheckState::Warning, "\"91%\"")],
+        ),
         machine: Some("10.0.0.5".into()),
-        machine_checks: vec![check("disk", CheckState::Warning, "\"91%\"")],
         ..Health::default()
     });
     let (id, name) = (InstanceId::parse("a").unwrap(), ServiceName::parse("web").unwrap());

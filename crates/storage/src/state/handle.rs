@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
-use rollcall_registry::{ClusterTime, Digest, State, Term};
+use rollcall_registry::{ClusterTime, Command, Digest, State, Term};
 use tokio::sync::watch;
 
 use super::rows::StateHeader;
@@ -173,6 +173,11 @@ impl StateHandle {
     /// is after `up_to`.
     pub fn next_due_by(&self, up_to: ClusterTime) -> Option<ClusterTime> {
         self.0.replicated.write().state.next_due_by(up_to)
+    }
+
+    /// See [`State::renewals_without_failure`].
+    pub fn renewals_without_failure(&self, up_to: ClusterTime) -> Vec<Command> {
+        self.0.replicated.write().state.renewals_without_failure(up_to)
     }
 
     /// When the current batch of entries began to be applied. None between batches.

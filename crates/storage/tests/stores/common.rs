@@ -14,7 +14,7 @@ use rollcall_registry::{
     Names, NewAccessToken, NewCheck, Offered, Options, OrderKind, OwnerKey, OwnerName, PackedRegistration, PeerName,
     PeerTerms, PrincipalId, Proposal, Quota, RankWeights, Reach, ReceivedInstance, Registration, Revision, Scopes,
     SecretDigest, ServiceName, SettingChange, SignatureCommand, SignatureMode, Signing, State, Status, StreamId,
-    Subject, TenantChecks, TenantId, TenantPair, Term, Trust, Verb, Verdict, Visibility, WallTime,
+    Subject, TenantChecks, TenantId, TenantPair, Term, Trust, Verb, Visibility, WallTime,
 };
 use rollcall_storage::{
     ClusterId, DataDir, Identity, LogEntry, LogId, Member, Payload, Snapshot, Stores, TypeConfig,
@@ -110,7 +110,7 @@ fn ruling_commands(n: u64, earlier: u64) -> Vec<Command> {
         8 => {
             // The lease may not exist.
             let lease = LeaseId(n.saturating_sub(1));
-            vec![Command::Observe { tenant, id: id(n), lease, verdict: Verdict::Degraded }]
+            vec![Command::observe_unnamed(tenant, id(n), lease, CheckState::Warning)]
         }
         _ => Vec::new(),
     }

@@ -231,10 +231,10 @@ fn native_checks_have_their_documented_targets() {
         let check::Routine { test: check::Test::Probe(probe), passes, failures, .. } = routine else {
             panic!("{check}")
         };
-        let rollcall_check::plan::Plan { check_type, target, endpoint, rigor, .. } = probe.plan();
+        let rollcall_check::plan::Plan { check_type, target, endpoint, is_required, .. } = probe.plan();
         let path = endpoint.as_deref().unwrap_or_default();
         assert_eq!(format!("{check_type} {} tls={} {path} {passes}/{failures}", target.port, target.tls), expected);
-        assert_eq!((routine.interval.as_secs(), rigor.failure()), (10, rollcall_registry::Verdict::Error));
+        assert_eq!((routine.interval.as_secs(), *is_required), (10, true));
     }
 }
 

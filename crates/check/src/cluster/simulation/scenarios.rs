@@ -227,17 +227,15 @@ fn confirmations_overlap_until_silence_is_the_verdict() {
 
 /// A restarted node has no results, and spreads the first rounds of its share over the interval.
 #[test]
-fn p4_restarted_leader_checks_overdue_leases_of_its_own_share_at_once() {
+fn p4_lease_that_checks_renew_ends_within_a_ttl_after_the_verdict() {
     let mut cluster = Cluster::new(1, &[true; 3]);
     let ids = cluster.register_all("a", 60, true, 10_000, QUICK);
     cluster.run(15_000, |_| ());
-    let leases = ids.iter().map(|id| cluster.instance(id).unwrap().lease).collect();
-    cluster.apply(vec![Command::Renew { tenant: tenant("a"), leases: LeaseSet::new(leases), by: None }]);
     cluster.set(&ids, Meets::Silence);
-    cluster.run(22_000, |_| ());
-    assert_eq!(cluster.listed(&ids), 60);
     cluster.nodes[0] = Cluster::new(1, &[true; 3]).nodes.remove(0);
-    cluster.run(9_000, |_| ());
+    cluster.run(37_000, |_| ());
+    assert_eq!(cluster.active(&ids), 0);
+    cluster.run(30_000, |_| ());
     assert_eq!(cluster.listed(&ids), 0);
 }
 

@@ -5,14 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::silence::{Failure, Silence};
+use super::silence::Silence;
 use crate::digest::DigestFields;
-use crate::health::CheckScope;
-use crate::health::checks::{self, Basis, CHECK_TEXT_BYTES_MAX, Check, CheckSecret, CheckState, NewCheck, Subject};
+use crate::health::changes::{Basis, NewCheck, Subject};
+use crate::health::checks::{self, CHECK_TEXT_BYTES_MAX, Check, CheckScope, CheckSecret, CheckState};
+use crate::health::lifetime::Presence;
+use crate::health::stored::Failure;
 use crate::history::ChangeKind;
 use crate::ids::{ClusterTime, TenantId};
 use crate::index::Slot;
-use crate::instance::{Instance, Presence, RareFields};
+use crate::instance::{Instance, RareFields};
 use crate::quota::TenantBytes;
 use crate::state::State;
 use crate::state::checkpoint::StateLoadError;
@@ -146,7 +148,7 @@ impl Table for CheckRows {
         let due: BTreeSet<_> = self.rows.values().filter_map(|row| Some((scheduled(row)?, row.key()))).collect();
         assert_eq!(self.due, due, "the deadlines of checks are not those of their rows");
         for instance in state.entries.iter().flatten().map(|entry| &entry.instance) {
-            for check in instance.rare.checks() {
+            for check in instance.rare.named_checks() {
                 let key = CheckKey::of(instance, check.id());
                 let runs = self.rows.get(&key).is_some_and(|row| row.removes_at.is_some());
                 assert_eq!(runs, state.next_removal(&key, check).is_some(), "the removal by {check:?} is wrong");
@@ -218,7 +220,7 @@ impl State {
         // A failure that the nodes have found names its cause. A first state that the client gave does not.
         let is_found = check.state == CheckState::Critical && !check.output.is_empty();
         let is_run = is_found && !self.has_checks_off(&key.tenant);
-        let counts = (is_run || check.definition.spec().is_none() || !self.has_check_rules())
+        let counts = (is_run || !check.definition.is_run_by_nodes() || !self.has_check_rules())
             && self.tables.silences.get(key).is_none_or(|it| it.basis != Basis::Obstacle && !it.removes);
         counts.then(|| self.now.plus_ms(after_ms.into()))
     }
@@ -236,9 +238,9 @@ impl State {
     pub(crate) fn review_removals(&mut self, tenant: &TenantId) {
         self.suspects.forget_forecast(tenant);
         let slots = self.ids(tenant).into_iter().flat_map(BTreeMap::values).copied();
-        for slot in slots.filter(|slot| !self.instance(*slot).rare.checks().is_empty()).collect::<Vec<_>>() {
+        for slot in slots.filter(|slot| !self.instance(*slot).rare.named_checks().is_empty()).collect::<Vec<_>>() {
             let instance = self.instance(slot).clone();
-            let by_nodes = instance.rare.checks().iter().filter(|check| check.definition.spec().is_some());
+            let by_nodes = instance.rare.named_checks().iter().filter(|check| check.definition.is_run_by_nodes());
             for check in by_nodes.filter(|check| check.state.is_failing()) {
                 let key = CheckKey::of(&instance, check.id());
                 if let Some(silence) = self.tables.silences.get(&key).filter(|silence| silence.removes) {
@@ -293,7 +295,7 @@ impl State {
     }
 
     pub(crate) fn remove_check_rows(&mut self, instance: &Instance) {
-        for check in instance.rare.checks() {
+        for check in instance.rare.named_checks() {
             self.tables.checks.take(&CheckKey::of(instance, check.id()));
         }
         for key in self.silences_of(instance).map(Row::key).collect::<Vec<_>>() {
@@ -324,7 +326,7 @@ impl State {
         const PROTECTED_MS: u64 = 10_000;
         let row = &self.tables.checks.rows[&key];
         let removes = row.due() == row.removes_at;
-        let failure = Some(Failure::State(CheckState::Expired, "".into()));
+        let failure = Some(Failure::new(&key.id, CheckState::Expired, ""));
         let expired = Silence { key: key.clone(), basis: Basis::Silence, failure, removes };
         let slot = match &key.subject {
             Subject::Machine(name) if removes => return self.forget_idle_machine(&key.tenant, name),
@@ -357,17 +359,17 @@ impl State {
     /// The fields of an instance whose lease lapses. The checks that run out with it expire in the same change.
     /// Updates the rows, so the caller must give the instance these fields.
     pub(crate) fn lapse_checks(&mut self, slot: Slot) -> RareFields {
-        if self.instance(slot).rare.checks().is_empty() {
+        if self.instance(slot).rare.named_checks().is_empty() {
             return self.instance(slot).rare.clone();
         }
         let before = self.instance(slot).clone();
-        let mut health = before.rare.health().clone();
-        for check in health.checks.iter_mut().filter(|check| self.expires_with_lease(slot, check)) {
+        let mut named = before.rare.named_checks().to_vec();
+        for check in named.iter_mut().filter(|check| self.expires_with_lease(slot, check)) {
             check.set(CheckState::Expired, "", self.wall);
         }
         let (tenant, id) = before.key();
-        self.update_check_rows(&tenant, &Subject::Instance(id), [before.rare.checks(), &health.checks], &[]);
-        before.rare.with_health(health)
+        self.update_check_rows(&tenant, &Subject::Instance(id), [before.rare.named_checks(), &named], &[]);
+        before.rare.with_checks(|checks| checks.set_named(named))
     }
 
     /// Checks what an expiry takes for granted.
@@ -379,7 +381,7 @@ impl State {
             Subject::Machine(_) if removes_at.is_some() => false,
             subject => {
                 let check = self.check(&key.tenant, subject, &key.id);
-                check.is_some_and(|check| self.next_expiry(key, check).is_some() == expires_at.is_some())
+                check.is_some_and(|check| self.next_expiry(key, &check).is_some() == expires_at.is_some())
             }
         };
         match self.tables.checks.rows.values().find(|row| !fits(row)) {

@@ -1,17 +1,17 @@
-//! Changes of named checks, and the orders that clients give.
+//! Changes of checks, and the orders that clients give.
 
 use std::sync::Arc;
 
 use super::check_rows::CheckKey;
 use crate::access::Actor;
 use crate::command::Refusal;
-use crate::health::checks::{
-    self, CHECKS_MAX, Check, CheckDefinition, CheckSource, CheckState, ClientOrder, HealthChange, Lifetime, NewCheck,
-    RegisteredChecks, Subject,
-};
-use crate::health::endpoint::Endpoint;
-use crate::health::{Health, Order};
-use crate::ids::{InstanceId, Revision, TenantId};
+use crate::health::Health;
+use crate::health::changes::{ClientOrder, HealthChange, NewCheck, RegisteredChecks, Subject};
+use crate::health::checks::{self, CHECKS_MAX, Check, CheckDefinition, CheckSource, CheckState, UNNAMED_CHECK};
+use crate::health::lifetime::{LifetimeChoice, Presence};
+use crate::health::orders::{Order, OrderAuthor, OrderTerms};
+use crate::health::spec::Endpoint;
+use crate::ids::{InstanceId, LeaseId, Revision, TenantId};
 use crate::index::Slot;
 use crate::instance::Instance;
 use crate::quota::instance_bytes;
@@ -42,12 +42,15 @@ pub(crate) struct Registrant<'a> {
 }
 
 impl State {
-    pub fn check(&self, tenant: &TenantId, subject: &Subject, id: &str) -> Option<&Check> {
+    pub fn check(&self, tenant: &TenantId, subject: &Subject, id: &str) -> Option<Check> {
         let checks = match subject {
-            Subject::Instance(instance) => self.named(tenant, instance, None)?.rare.checks(),
+            Subject::Instance(instance) if id == UNNAMED_CHECK => {
+                return Some(self.named(tenant, instance, None)?.unnamed_check());
+            }
+            Subject::Instance(instance) => self.named(tenant, instance, None)?.rare.named_checks(),
             Subject::Machine(name) => self.machine(tenant, name)?.checks(),
         };
-        checks::find(checks, id)
+        checks::find(checks, id).cloned()
     }
 
     /// Returns the revision of the instance. For a machine, that of the registry.
@@ -70,8 +73,13 @@ impl State {
         if change.redefines() && self.has_check_rules() {
             self.check_unsigned_checks(tenant, [slot].into_iter(), mode)?;
         }
+        if let HealthChange::Observe { id, version, state, .. } = change
+            && **id == *UNNAMED_CHECK
+        {
+            return self.observe_unnamed(slot, LeaseId(*version), *state);
+        }
         let before = self.instance(slot).clone();
-        match repeated_report(before.rare.checks(), change)
+        match repeated_report(before.rare.named_checks(), change)
             .filter(|it| self.silence(tenant, subject, it.id()).is_none())
         {
             Some(check) => {
@@ -79,6 +87,27 @@ impl State {
                 self.renew_slot(slot);
             }
             None => self.change_instance_health(slot, &before, subject, change)?,
+        }
+        Ok(self.instance(slot).revision)
+    }
+
+    /// Only this check can renew the lease by what the nodes find, so its result can also end the lease or revive it.
+    fn observe_unnamed(&mut self, slot: Slot, lease: LeaseId, state: CheckState) -> Result<Revision, Refusal> {
+        self.check_lease(slot, Some(lease))?;
+        let before = self.instance(slot).clone();
+        self.end_silence(&CheckKey::of(&before, UNNAMED_CHECK));
+        let mut check = before.unnamed_check();
+        check.set(state, "", self.wall);
+        let rare = before.rare.with_checks(|checks| checks.set_unnamed(Some(check)));
+        if self.is_parked(&before) && before.is_renewed_by(state) == Some(true) {
+            // Otherwise an expiry could remove the instance before the renewal of the same check arrives.
+            self.report(slot, before.reported_status, rare);
+        } else {
+            self.change_within(slot, Instance { rare, ..Instance::clone(&before) });
+        }
+        if before.presence == Presence::Suspect && self.lapses_by_answer(self.instance(slot)) {
+            self.lapse(slot, self.now);
+            return Ok(self.revision);
         }
         Ok(self.instance(slot).revision)
     }
@@ -92,12 +121,14 @@ impl State {
     ) -> Result<(), Refusal> {
         let (tenant, mut reported_status) = (&before.tenant, before.reported_status);
         let mut health = before.rare.health().clone();
-        self.change_checks(tenant, subject, &mut health.checks, change)?;
+        let mut named = health.checks.named().to_vec();
+        self.change_checks(tenant, subject, &mut named, change)?;
+        health.checks.set_named(named);
         health.settle_lifetime();
         let renews = match change {
             HealthChange::Report { .. } => true,
             // The lease must not end before a new TTL, nor stay lapsed for a check that is gone.
-            HealthChange::PutCheck(_) | HealthChange::RemoveCheck { .. } => health.lifetime == Lifetime::Checks,
+            HealthChange::PutCheck(_) | HealthChange::RemoveCheck { .. } => health.lifetime == LifetimeChoice::Checks,
             HealthChange::Observe { .. } => false,
             HealthChange::Order(order) => {
                 self.apply_client_order(tenant, &mut health, order);
@@ -112,11 +143,11 @@ impl State {
         };
         let rare = before.rare.with_health(health);
         let after = self.on_its_machine(Instance { rare, reported_status, ..before.clone() });
-        let checks = [before.rare.checks(), after.rare.checks()];
+        let checks = [before.rare.named_checks(), after.rare.named_checks()];
         if matches!(change, HealthChange::PutCheck(_)) {
             let secrets = self.secrets_growth(tenant, subject, checks, change.defined());
             self.check_quota(tenant, Some(slot), instance_bytes(&after).saturating_add_signed(secrets))?;
-        } else if let Some(answered) = change.check_id().and_then(|id| checks::find(after.rare.checks(), id)) {
+        } else if let Some(answered) = change.check_id().and_then(|id| checks::find(after.rare.named_checks(), id)) {
             let key = CheckKey::new(tenant, subject, answered.id());
             if self.end_silence(&key) {
                 self.review_deadlines(key, answered);
@@ -132,12 +163,14 @@ impl State {
 
     fn apply_client_order(&mut self, tenant: &TenantId, health: &mut Health, order: &ClientOrder) {
         health.order_label.clone_from(&order.label);
-        let orders = &mut health.orders;
-        orders.client = self.ordered_maintenance(orders.client.as_ref(), order);
-        // An order without an author may be the client's own.
-        if orders.client.is_none() && !orders.by_operator && orders.maintenance.take().is_some() {
-            self.tables.settings.table_mut().count_maintenance(tenant, false);
+        let maintenance = self.ordered_maintenance(health.orders.get(&OrderTerms::OF_CLIENT), order);
+        let mut orders = health.orders.clone().with(OrderTerms::OF_CLIENT, maintenance);
+        if order.maintenance.is_none() {
+            // An order without an author may be the client's own.
+            orders.lift(|terms| terms.author == OrderAuthor::Unknown);
         }
+        self.count_maintenance(tenant, [&health.orders, &orders]);
+        health.orders = orders;
     }
 
     pub(crate) fn ordered_maintenance(&self, standing: Option<&Order>, order: &ClientOrder) -> Option<Order> {
@@ -189,8 +222,8 @@ impl State {
                 if checks.len() >= CHECKS_MAX {
                     return Err(Refusal::TooManySettings { max: CHECKS_MAX as u32 });
                 }
-                let (definition, output) = (Arc::new(definition.clone()), Arc::from(&**output));
-                checks.push(Check { definition, version: self.now.0, state: *first, output, since: self.wall });
+                let new = Check::new(Arc::new(definition.clone()), *first, output, self.wall);
+                checks.push(Check { version: self.now.0, ..new });
                 continue;
             };
             if *known.definition != *definition || self.check_secret(tenant, subject, known.id()) != secret.as_ref() {
@@ -206,7 +239,7 @@ impl State {
                 CheckSource::Nodes { .. } if known.state == CheckState::Expired => {
                     known.set(CheckState::Unchecked, "", self.wall);
                 }
-                CheckSource::Nodes { .. } | CheckSource::Reports { .. } => {}
+                CheckSource::Nodes { .. } | CheckSource::Reports { .. } | CheckSource::Registration => {}
             }
         }
         checks.shrink_to_fit();
@@ -233,17 +266,19 @@ impl State {
     ) -> Result<RegisteredHealth, Refusal> {
         let before = slot.map(|slot| self.instance(slot));
         let mut health = before.map(|before| before.rare.health().clone()).unwrap_or_default();
+        let mut named = health.checks.named().to_vec();
         let is_other_service =
-            !health.fits_first_format() && before.is_some_and(|it| it.registration().name != registration.name);
+            health != *Health::NONE && before.is_some_and(|it| it.registration().name != registration.name);
         if is_other_service {
-            (health.orders.client, health.order_label) = (None, None);
+            health.orders.set(OrderTerms::OF_CLIENT, None);
+            health.order_label = None;
         }
         // A source must not overwrite a registration without it, and its failures say nothing about a new one.
         let has_source =
             given.is_some_and(|it| it.checks.iter().any(|new| &*new.definition.id == checks::SOURCE_CHECK));
-        health.checks.retain(|it| it.id() != checks::SOURCE_CHECK || has_source && it.state == CheckState::Passing);
+        named.retain(|it| it.id() != checks::SOURCE_CHECK || has_source && it.state == CheckState::Passing);
         // The client of a plain registration would not report to checks that took the place of a lease.
-        let replace = is_other_service || health.lifetime != Lifetime::Lease || health.machine.is_some();
+        let replace = is_other_service || health.lifetime != LifetimeChoice::Lease || health.machine.is_some();
         let plain = RegisteredChecks { replace, ..RegisteredChecks::default() };
         let given = given.unwrap_or(&plain);
         if !given.is_within_bounds() {
@@ -252,16 +287,17 @@ impl State {
         self.check_room_on_machine(tenant, health.machine.as_deref(), given.machine.as_deref())?;
         // A signature covers all checks, so none is inherited from another client.
         if given.replace || registrant.signs_anew && self.has_check_rules() {
-            health.checks.retain(|check| given.checks.iter().any(|new| *new.definition.id == *check.id()));
+            named.retain(|check| given.checks.iter().any(|new| *new.definition.id == *check.id()));
         }
         let mut put = given.checks.clone();
-        if let Some(before) = before.filter(|_| self.has_check_rules() && !health.checks.is_empty()) {
-            self.move_checks(before, registration.url, registrant.by, &mut health.checks, &mut put);
+        if let Some(before) = before.filter(|_| self.has_check_rules() && !named.is_empty()) {
+            self.move_checks(before, registration.url, registrant.by, &mut named, &mut put);
         }
         if !put.is_empty() {
             let subject = Subject::Instance(InstanceId::from_checked(registration.id));
-            self.put_checks(tenant, &subject, &mut health.checks, &put)?;
+            self.put_checks(tenant, &subject, &mut named, &put)?;
         }
+        health.checks.set_named(named);
         health.set_machine(given.machine.clone());
         health.lifetime = given.lifetime;
         health.settle_lifetime();
@@ -296,7 +332,7 @@ impl State {
                 put.push(NewCheck { definition, secret, first: CheckState::Unchecked, output: "".into() });
             }
             let Some(new) = put.iter().rfind(|new| new.definition.id == known.id) else {
-                return from.is_none() || from == to || known.endpoint() != from;
+                return from.is_none() || from == to || known.endpoint() != from.as_ref();
             };
             if known.is_relative() || new.definition.is_relative() || known.is_elsewhere_than(&new.definition) {
                 check.version = self.next_version(check);
@@ -315,11 +351,12 @@ impl State {
         bytes: u64,
         RegisteredHealth { health, put }: RegisteredHealth,
     ) -> Result<Health, Refusal> {
-        let before = slot.map(|slot| self.instance(slot).rare.checks().to_vec()).unwrap_or_default();
-        if before.is_empty() && health.checks.is_empty() {
+        let before = slot.map(|slot| self.instance(slot).rare.named_checks().to_vec()).unwrap_or_default();
+        if before.is_empty() && health.checks.named().is_empty() {
             return self.check_quota(tenant, slot, bytes).map(|()| health);
         }
-        let (subject, checks) = (Subject::Instance(InstanceId::from_checked(id)), [&before[..], &health.checks]);
+        let (subject, checks) =
+            (Subject::Instance(InstanceId::from_checked(id)), [&before[..], health.checks.named()]);
         let secrets = self.secrets_growth(tenant, &subject, checks, &put);
         self.check_quota(tenant, slot, (bytes + health.quota_bytes()).saturating_add_signed(secrets))?;
         self.update_check_rows(tenant, &subject, checks, &put);

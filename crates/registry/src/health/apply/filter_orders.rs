@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +13,7 @@ use crate::command::Refusal;
 use crate::digest::DigestFields;
 use crate::health::checks;
 use crate::health::order_filter::{FilterOrder, OrderFilter, hosts_of};
-use crate::health::{Order, Orders, REASON_BYTES_MAX};
+use crate::health::orders::{Order, OrderTerms, REASON_BYTES_MAX};
 use crate::ids::{ServiceName, TenantId};
 use crate::index::property::Property;
 use crate::instance::Instance;
@@ -268,11 +267,14 @@ impl State {
 
     /// The instance with a copy of the first order that matches it.
     pub(crate) fn with_filter_order(&self, instance: Instance) -> Instance {
-        let order = self.filter_order_for(&instance);
-        if order.as_ref() == instance.rare.orders().filter.as_deref() {
+        let mut orders = instance.rare.orders().clone();
+        orders.lift(|terms| terms.filter().is_some());
+        if let Some(FilterOrder { filter, order }) = self.filter_order_for(&instance) {
+            orders.set(OrderTerms::of_filter(filter), Some(order));
+        }
+        if orders == *instance.rare.orders() {
             return instance;
         }
-        let orders = Orders { filter: order.map(Arc::new), ..instance.rare.orders().clone() };
         Instance { rare: instance.rare.with_orders(orders), ..instance }
     }
 

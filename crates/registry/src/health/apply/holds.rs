@@ -9,14 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::silence::{OWN_CHECK, Silence};
+use super::silence::Silence;
 use super::suspects::Decisions;
 use crate::digest::DigestFields;
-use crate::health::checks::Subject;
+use crate::health::lifetime::Presence;
 use crate::history::ChangeKind;
 use crate::ids::{ClusterTime, InstanceId, TenantId};
 use crate::index::Slot;
-use crate::instance::{Instance, Presence};
+use crate::instance::Instance;
 use crate::state::tables::{Row, RowFormat, Table};
 use crate::state::{Entry, State, StateLoadError};
 
@@ -292,10 +292,7 @@ impl State {
         if let Some(key) = self.tables.holds.stages.keys().find(is_gone) {
             return Err(StateLoadError::row::<Hold>(key, "no instance matches it"));
         }
-        let stray = self.tables.silences.keys().find(|key| match &key.subject {
-            Subject::Instance(id) if &*key.id == OWN_CHECK => self.named(&key.tenant, id, None).is_none(),
-            subject => self.check(&key.tenant, subject, &key.id).is_none(),
-        });
+        let stray = self.tables.silences.keys().find(|key| self.check(&key.tenant, &key.subject, &key.id).is_none());
         stray.map_or(Ok(()), |key| Err(StateLoadError::row::<Silence>(key, "no check matches it")))
     }
 }
@@ -303,10 +300,10 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::super::check_rows::CheckKey;
-    use super::super::silence::Failure;
     use super::*;
+    use crate::health::stored::Failure;
     use crate::state::rules::AdoptedRules;
-    use crate::{Basis, CheckState, FeatureLevel, Verdict};
+    use crate::{Basis, CheckState, FeatureLevel, Subject, Verdict};
 
     fn stored<R: Row>(row: &R) -> Vec<u8> {
         let value = bincode::serde::encode_to_vec(row, bincode::config::standard()).unwrap();
@@ -317,7 +314,7 @@ mod tests {
     fn p13_rules_silences_and_holds_have_their_bytes() {
         let (tenant, id, at) = (TenantId::parse("t").unwrap(), InstanceId::parse("i").unwrap(), ClusterTime(9));
         assert_eq!(stored(&AdoptedRules(FeatureLevel(8))), b"\x5f\0\0\0\0\0\0\0\x08=\x08");
-        let failures = [Failure::Verdict(Verdict::Error), Failure::State(CheckState::Critical, "o".into())];
+        let failures = [Failure::Unnamed(Verdict::Error), Failure::Named(CheckState::Critical, "o".into())];
         for (failure, bytes) in failures.into_iter().zip([&b"\0\x02"[..], b"\x01\x03\x01o"]) {
             let key = CheckKey::new(&tenant, &Subject::Instance(id.clone()), "x");
             let silence = Silence { key, basis: Basis::Obstacle, failure: Some(failure), removes: false };

@@ -15,9 +15,10 @@ use super::silence::Silence;
 use crate::access::{Actor, WriteScope};
 use crate::command::Refusal;
 use crate::digest::DigestFields;
-use crate::health::Order;
-use crate::health::checks::{self, CHECKS_MAX, Check, HealthChange, OUTPUT_BYTES_MAX, Subject};
+use crate::health::changes::{HealthChange, Subject};
+use crate::health::checks::{self, CHECKS_MAX, Check, OUTPUT_BYTES_MAX};
 use crate::health::order_filter::hosts_of;
+use crate::health::orders::{Order, OrderTerms};
 use crate::ids::{Revision, TenantId};
 use crate::index::Slot;
 use crate::instance::Instance;
@@ -406,8 +407,8 @@ impl State {
         let machine = instance.rare.machine().and_then(|name| self.machine(&instance.tenant, name));
         let at_address = self.maintenance_at_address(&instance);
         if machine.is_none()
-            && instance.rare.machine_checks().is_empty()
-            && instance.rare.orders().machine.as_ref() == at_address
+            && instance.rare.checks().of_machine().is_empty()
+            && instance.rare.orders().get(&OrderTerms::OF_MACHINE) == at_address
         {
             return instance;
         }
@@ -420,7 +421,8 @@ impl State {
                 && self.shows_silence(&instance.tenant, &subject(), check)
         };
         let copy = |check: &Check| {
-            let known = checks::find(instance.rare.machine_checks(), check.id()).filter(|_| self.has_check_rules());
+            let known =
+                checks::find(instance.rare.checks().of_machine(), check.id()).filter(|_| self.has_check_rules());
             if let Some(known) = known.filter(|it| it.differs_at_most_in_output(check) || is_held(it, check)) {
                 return known.clone();
             }
@@ -429,9 +431,9 @@ impl State {
         };
         let mut health = instance.rare.health().clone();
         let checks = machine.into_iter().flat_map(Machine::checks);
-        health.machine_checks = checks.filter(|check| counts(check.id())).map(copy).collect();
-        health.orders.machine =
-            machine.and_then(Machine::maintenance).filter(|_| counts(WHOLE_MACHINE)).or(at_address).cloned();
+        health.checks.set_of_machine(checks.filter(|check| counts(check.id())).map(copy).collect());
+        let maintenance = machine.and_then(Machine::maintenance).filter(|_| counts(WHOLE_MACHINE)).or(at_address);
+        health.orders.set(OrderTerms::OF_MACHINE, maintenance.cloned());
         Instance { rare: instance.rare.with_health(health), ..instance }
     }
 
@@ -439,7 +441,8 @@ impl State {
     pub(crate) fn lags_behind_machine(&self, instance: &Instance) -> bool {
         let machine = instance.rare.machine().and_then(|name| self.machine(&instance.tenant, name));
         machine.into_iter().flat_map(Machine::checks).any(|check| {
-            checks::find(instance.rare.machine_checks(), check.id()).is_some_and(|copy| copy.state != check.state)
+            checks::find(instance.rare.checks().of_machine(), check.id())
+                .is_some_and(|copy| copy.state != check.state)
         })
     }
 
@@ -481,7 +484,9 @@ impl State {
             return;
         }
         for slot in self.tables.machines.slots(&key).collect::<Vec<_>>() {
-            if checks::find(self.instance(slot).rare.machine_checks(), &id).is_some_and(|it| !it.state.is_failing()) {
+            if checks::find(self.instance(slot).rare.checks().of_machine(), &id)
+                .is_some_and(|it| !it.state.is_failing())
+            {
                 self.begin_hold(slot, wait_ms);
             }
         }

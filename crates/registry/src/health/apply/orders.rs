@@ -4,8 +4,10 @@
 //! its instance: it moves into the table when the instance is removed, and back when the instance returns. So
 //! it is in one place at a time. A drain ends with its instance, and so does a client's order.
 
+use crate::access::Actor;
 use crate::command::Refusal;
-use crate::health::{Health, Order, OrderKind, Orders, REASON_BYTES_MAX};
+use crate::health::Health;
+use crate::health::orders::{Order, OrderKind, OrderScope, OrderTerms, Orders, REASON_BYTES_MAX};
 use crate::ids::{InstanceId, TenantId};
 use crate::index::Slot;
 use crate::instance::Instance;
@@ -26,33 +28,42 @@ impl State {
         if reason.is_some_and(|reason| reason.len() > REASON_BYTES_MAX) {
             return Err(Refusal::SettingOutOfBounds);
         }
-        let order = |standing: Option<&Order>| Order {
-            reason: reason.map(Box::from),
-            since: standing.map_or(self.wall, |standing| standing.since),
+        let known = self.orders_for(tenant, id);
+        let terms = match kind {
+            OrderKind::Maintenance => OrderTerms::of_id(by_operator || known.has_operator_maintenance()),
+            OrderKind::Drain => OrderTerms::DRAIN,
         };
+        let standing = known.get(&terms);
+        let order = Order { reason: reason.map(Box::from), since: standing.map_or(self.wall, |it| it.since) };
         let Some(slot) = self.slot(tenant, id.as_str()) else {
-            let orders = self.orders_for(tenant, id);
-            let order = order(Some(orders.get(kind).ok_or(Refusal::NotRegistered)?));
+            standing.ok_or(Refusal::NotRegistered)?;
             let of = self.tables.settings.departed(tenant, id.as_str()).cloned();
             let content = SettingContent::order(id.clone(), order, of.or(by_operator.then(Departed::default)));
             return Ok(self.set(tenant, content));
         };
-        let orders = self.instance(slot).rare.orders();
-        let (standing, order) = (orders.get(kind), order(orders.get(kind)));
-        let by_operator = by_operator || orders.by_operator;
-        if standing == Some(&order) && by_operator == orders.by_operator {
-            return Ok(SettingOutcome { changed: false, revision: self.instance(slot).revision });
+        let begins_maintenance = kind == OrderKind::Maintenance && standing.is_none();
+        if begins_maintenance && self.tables.settings.in_maintenance(tenant) >= SETTINGS_MAX {
+            return Err(Refusal::TooManySettings { max: SETTINGS_MAX as u32 });
         }
-        if kind == OrderKind::Maintenance && standing.is_none() {
-            if self.tables.settings.in_maintenance(tenant) >= SETTINGS_MAX {
-                return Err(Refusal::TooManySettings { max: SETTINGS_MAX as u32 });
-            }
-            let tenant = self.instance(slot).tenant.clone();
-            self.tables.settings.table_mut().count_maintenance(&tenant, true);
+        let health = Health { orders: known.with(terms, Some(order)), ..self.instance(slot).rare.health().clone() };
+        Ok(self.change_orders(slot, health))
+    }
+
+    /// Starts or ends the maintenance of a registered instance that the actor may change. Without `maintenance`, it
+    /// ends.
+    pub(crate) fn set_maintenance(
+        &mut self,
+        tenant: &TenantId,
+        id: &InstanceId,
+        maintenance: Option<&Option<Box<str>>>,
+        by: Option<&Actor>,
+    ) -> Result<SettingOutcome, Refusal> {
+        let slot = self.slot(tenant, id.as_str()).ok_or(Refusal::NotRegistered)?;
+        self.check_actor(slot, by)?;
+        match maintenance {
+            Some(reason) => self.give_order(tenant, id, OrderKind::Maintenance, reason.as_deref(), false),
+            None => self.lift_order(tenant, id, OrderKind::Maintenance),
         }
-        let health = self.instance(slot).rare.health().clone();
-        let orders = Orders { by_operator, ..health.orders.with(kind, Some(order)) };
-        Ok(self.change_orders(slot, Health { orders, ..health }))
     }
 
     pub(crate) fn lift_order(
@@ -71,24 +82,28 @@ impl State {
             return Ok(outcome);
         };
         let mut health = self.instance(slot).rare.health().clone();
-        if kind == OrderKind::Maintenance {
-            if health.orders.maintenance.is_some() {
-                self.tables.settings.table_mut().count_maintenance(tenant, false);
-            }
-            health.orders.by_operator = false;
-            // An operator also ends the maintenance that a client ordered.
-            if health.orders.client.take().is_some() {
-                health.order_label = None;
-            }
+        if kind == OrderKind::Maintenance && health.orders.get(&OrderTerms::OF_CLIENT).is_some() {
+            health.order_label = None;
         }
-        Ok(self.change_orders(slot, Health { orders: health.orders.with(kind, None), ..health }))
+        // An operator also ends the maintenance that a client ordered.
+        health.orders.lift(|terms| terms.kind() == kind && terms.scope == OrderScope::Instance);
+        Ok(self.change_orders(slot, health))
+    }
+
+    /// The maintenance of an id never expires, so each tenant has a limit for it.
+    pub(super) fn count_maintenance(&mut self, tenant: &TenantId, orders: [&Orders; 2]) {
+        let [had, has] = orders.map(|orders| orders.get(&OrderTerms::MAINTENANCE).is_some());
+        if had != has {
+            self.tables.settings.table_mut().count_maintenance(tenant, has);
+        }
     }
 
     /// Other orders are a visible change, even if the displayed status stays the same.
     fn change_orders(&mut self, slot: Slot, health: Health) -> SettingOutcome {
-        let before = self.instance(slot);
+        let before = self.instance(slot).clone();
         let changed = *before.rare.health() != health;
-        self.change_within(slot, Instance { rare: before.rare.with_health(health), ..Instance::clone(before) });
+        self.count_maintenance(&before.tenant, [before.rare.orders(), &health.orders]);
+        self.change_within(slot, Instance { rare: before.rare.with_health(health), ..Instance::clone(&before) });
         SettingOutcome { changed, revision: self.instance(slot).revision }
     }
 
@@ -105,9 +120,9 @@ impl State {
 
     /// Saves the maintenance order of an instance that is being removed.
     pub(crate) fn keep_orders(&mut self, instance: &Instance) {
-        if let Some(order) = &instance.rare.orders().maintenance {
+        if let Some(order) = instance.rare.orders().get(&OrderTerms::MAINTENANCE) {
             let (tenant, id) = instance.key();
-            let of = instance.rare.orders().by_operator.then(|| Departed {
+            let of = instance.rare.orders().has_operator_maintenance().then(|| Departed {
                 service: Some(instance.registration().name.into()),
                 was_open: Viewer::Unnamed.sees(instance),
             });

@@ -10,23 +10,14 @@ use serde::{Deserialize, Serialize};
 use super::check_rows::CheckKey;
 use crate::command::Refusal;
 use crate::digest::DigestFields;
-use crate::health::checks::{Basis, Check, CheckState, OUTPUT_BYTES_MAX, Subject, Unanswered, UnansweredCheck};
-use crate::health::{Observed, Verdict};
-use crate::ids::{Revision, TenantId};
+use crate::health::changes::{Basis, Subject, Unanswered};
+use crate::health::checks::{Check, CheckState, Checks, OUTPUT_BYTES_MAX, UNNAMED_CHECK, Verdict};
+use crate::health::stored::Failure;
+use crate::ids::{LeaseId, Revision, TenantId};
 use crate::index::Slot;
 use crate::instance::{Instance, RareFields};
 use crate::state::State;
 use crate::state::tables::{Row, RowFormat};
-
-/// No named check has this id. It stands for the `health_check` of a registration.
-pub(crate) const OWN_CHECK: &str = "";
-
-/// The position of a variant is the stored format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Failure {
-    Verdict(Verdict),
-    State(CheckState, Box<str>),
-}
 
 /// A check with a TTL has a row only while something is pending. Afterwards its state says that it is silent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,27 +55,22 @@ impl Row for Silence {
         let Self { key, basis, failure, removes } = self;
         fields.texts(["silence", key.tenant.as_str(), key.subject.name(), &key.id]);
         fields.numbers([key.is_machine().into(), *basis as u64, (*removes).into()]);
-        match failure {
-            None => {}
-            Some(Failure::Verdict(verdict)) => fields.text(verdict.as_str()),
-            Some(Failure::State(state, output)) => fields.texts([state.as_str(), output]),
-        }
+        failure.iter().for_each(|failure| failure.digest(fields));
     }
 
     fn fault(&self, _: &State) -> Option<&'static str> {
-        let fits = match &self.failure {
-            None => true,
-            Some(Failure::Verdict(verdict)) => matches!(verdict, Verdict::Degraded | Verdict::Error),
-            Some(Failure::State(_, output)) => output.len() <= OUTPUT_BYTES_MAX,
-        };
+        let fits = self.failure.as_ref().map(Failure::result).is_none_or(|(state, output)| {
+            state.effect() > Some(Verdict::Healthy) && output.len() <= OUTPUT_BYTES_MAX
+        });
         (!fits || self.basis == Basis::Answer).then_some("it is out of bounds")
     }
 }
 
 impl State {
-    /// Why a check fails, or would fail without protection. Without an id, the `health_check` of the registration.
-    pub fn check_basis(&self, tenant: &TenantId, subject: &Subject, check: Option<&str>) -> Basis {
-        self.silence(tenant, subject, check.unwrap_or(OWN_CHECK)).map_or(Basis::Answer, |silence| silence.basis)
+    /// The state that a check has, or would have without protection, and what that rests on.
+    pub fn last_result(&self, tenant: &TenantId, subject: &Subject, check: &Check) -> (CheckState, Basis) {
+        let Some(silence) = self.silence(tenant, subject, check.id()) else { return (check.state, Basis::Answer) };
+        (silence.failure.as_ref().map_or(check.state, |failure| failure.result().0), silence.basis)
     }
 
     pub(crate) fn silence(&self, tenant: &TenantId, subject: &Subject, id: &str) -> Option<&Silence> {
@@ -94,7 +80,7 @@ impl State {
 
     /// Those of the instance's own checks.
     pub(crate) fn silences_of<'a>(&'a self, instance: &Instance) -> impl Iterator<Item = &'a Silence> + use<'a> {
-        let first = (!self.tables.silences.is_empty()).then(|| CheckKey::of(instance, OWN_CHECK));
+        let first = (!self.tables.silences.is_empty()).then(|| CheckKey::of(instance, UNNAMED_CHECK));
         first.into_iter().flat_map(|first| {
             let later = self.tables.silences.range(&first..).map(|(_, silence)| silence);
             later.take_while(move |it| it.key.tenant == first.tenant && it.key.subject == first.subject)
@@ -108,45 +94,32 @@ impl State {
     }
 
     pub(crate) fn is_hidden_by_silence(&self, instance: &Instance) -> bool {
-        let has_error = instance.rare.observed().is_some_and(|observed| observed.verdict == Verdict::Error);
-        has_error && self.own_silence(instance).is_some_and(|silence| silence.failure.is_none())
-            || instance.checks_by_subject().any(|(of, check)| self.shows_silence(&instance.tenant, &of, check))
-    }
-
-    fn own_silence(&self, instance: &Instance) -> Option<&Silence> {
-        self.tables.silences.get(&CheckKey::of(instance, OWN_CHECK))
+        instance.checks_by_subject().any(|(of, check)| self.shows_silence(&instance.tenant, &of, check))
     }
 
     /// Whether the check that renews the lease fails by the instance's answers. Then the lease is not silent.
     pub(crate) fn lapses_by_answer(&self, instance: &Instance) -> bool {
         self.has_check_rules()
-            && instance.rare.observed().is_some_and(|it| instance.is_renewed_by(it.verdict) == Some(false))
-            && self.own_silence(instance).is_none()
+            && instance.rare.checks().unnamed().is_some_and(|it| instance.is_renewed_by(it.state) == Some(false))
+            && !self.tables.silences.contains_key(&CheckKey::of(instance, UNNAMED_CHECK))
     }
 
     pub(crate) fn unanswered(
         &mut self,
         tenant: &TenantId,
         subject: &Subject,
-        Unanswered { check, basis, wait_ms }: &Unanswered,
+        Unanswered { id, version, state, output, basis, wait_ms }: &Unanswered,
     ) -> Result<Revision, Refusal> {
         let slot = match subject {
             Subject::Instance(id) => Some(self.slot(tenant, id.as_str()).ok_or(Refusal::NotRegistered)?),
             Subject::Machine(_) => None,
         };
-        let (id, failure, is_same) = match check {
-            UnansweredCheck::Registration { lease, verdict } => {
-                let slot = slot.ok_or(Refusal::NotRegistered)?;
-                self.check_lease(slot, Some(*lease))?;
-                let is_same = self.instance(slot).rare.observed().is_some_and(|it| it.verdict == *verdict);
-                (OWN_CHECK, Failure::Verdict(*verdict), is_same)
-            }
-            UnansweredCheck::Named { id, version, output } => {
-                let known = self.check(tenant, subject, id).filter(|it| it.takes_result_of(*version));
-                let is_same = known.ok_or(Refusal::LeaseNotFound)?.state == CheckState::Critical;
-                (&**id, Failure::State(CheckState::Critical, output.clone()), is_same)
-            }
-        };
+        if **id == *UNNAMED_CHECK {
+            self.check_lease(slot.ok_or(Refusal::NotRegistered)?, Some(LeaseId(*version)))?;
+        }
+        let check = self.check(tenant, subject, id).filter(|check| check.takes_result_of(*version));
+        let is_same = check.ok_or(Refusal::LeaseNotFound)?.state == *state;
+        let failure = Failure::new(id, *state, output);
         let key = CheckKey::new(tenant, subject, id);
         let known = self.tables.silences.get(&key);
         let is_shown = is_same && known.is_some_and(|known| known.failure.is_none());
@@ -174,7 +147,7 @@ impl State {
     pub(crate) fn fail_silently(&mut self, slot: Slot, silence: Silence, wait_ms: u32) {
         let key = silence.key.clone();
         self.put_silence(silence);
-        if let Some(check) = self.check(&key.tenant, &key.subject, &key.id).cloned() {
+        if let Some(check) = self.check(&key.tenant, &key.subject, &key.id) {
             self.review_deadlines(key, &check);
         }
         if !self.begin_hold(slot, wait_ms) {
@@ -189,22 +162,19 @@ impl State {
     }
 
     fn show_failure(&mut self, rare: &RareFields, silence: Silence) -> RareFields {
-        if let Some(Failure::Verdict(verdict)) = silence.failure {
-            self.put_silence(Silence { failure: None, ..silence });
-            let same = rare.observed().filter(|observed| observed.verdict == verdict);
-            return rare.with_observed(same.or(Some(Observed { verdict, since: self.wall })));
-        }
-        let mut health = rare.health().clone();
-        self.show_state(&mut health.checks, silence);
-        rare.with_health(health)
+        let mut unnamed = rare.checks().unnamed().cloned().unwrap_or(Check::unnamed(CheckState::NotRun, self.wall));
+        let mut named = rare.named_checks().to_vec();
+        self.show_state(named.iter_mut().chain([&mut unnamed]), silence);
+        rare.with_checks(|checks| *checks = Checks::new(Some(unnamed), named, checks.of_machine().to_vec()))
     }
 
-    /// Gives a named check its pending state, in a copy of the subject's checks, and updates the rows.
-    pub(crate) fn show_state(&mut self, checks: &mut [Check], mut silence: Silence) {
+    /// Gives a check its pending state, in a copy of the subject's checks, and updates the rows.
+    pub(crate) fn show_state<'a>(&mut self, checks: impl IntoIterator<Item = &'a mut Check>, mut silence: Silence) {
         let key = silence.key.clone();
-        let check = checks.iter_mut().find(|check| *check.id() == *key.id);
-        let (Some(check), Some(Failure::State(state, output))) = (check, silence.failure.take()) else { return };
-        check.set(state, &output, self.wall);
+        let check = checks.into_iter().find(|check| *check.id() == *key.id);
+        let Some((check, failure)) = check.zip(silence.failure.take()) else { return };
+        let (state, output) = failure.result();
+        check.set(state, output, self.wall);
         if state == CheckState::Expired {
             self.end_silence(&key);
         } else {

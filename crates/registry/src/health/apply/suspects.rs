@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::holds::Stage;
+use crate::health::lifetime::Presence;
 use crate::health::protection::{Protection, ProtectionState, ProtectionStatus};
 use crate::ids::{ClusterTime, Revision, TenantId};
 use crate::index::Slot;
-use crate::instance::{Instance, Presence};
+use crate::instance::Instance;
 use crate::state::State;
 use crate::state::schedule::DueSlot;
 use crate::tenant_setting::{SettingContent, SettingKey, SettingOutcome, TenantSetting};

@@ -12,7 +12,7 @@
 
 use rollcall_registry::{
     Basis, Check, CheckDefinition, CheckSecret, CheckSource, CheckState, ClientOrder, Command, HealthChange,
-    InstanceId, LeaseId, NewCheck, RegisteredChecks, State, Subject, TenantId, Unanswered, UnansweredCheck,
+    InstanceId, NewCheck, RegisteredChecks, State, Subject, TenantId, Unanswered, Verdict,
 };
 
 use super::arguments::Arguments;
@@ -37,7 +37,7 @@ fn new_checks(arguments: &mut Arguments) -> Result<Vec<NewCheck>, String> {
     let parse = |check: &String| {
         let (id, source) = check.split_once(':').ok_or("a check is ID:SOURCE")?;
         let source = match source {
-            "nodes" => CheckSource::Nodes { spec: "{}".into() },
+            "nodes" => CheckSource::Nodes { spec: "{}".to_owned().into() },
             "fixed" => CheckSource::Fixed,
             url if url.contains('/') => CheckSource::Nodes { spec: format!(r#"{{"url":"{url}"}}"#).into() },
             ms => CheckSource::Reports { ttl_ms: ms.parse().map_err(|error| format!("{check}: {error}"))? },
@@ -67,16 +67,14 @@ pub(super) fn command(verb: &str, tenant: TenantId, arguments: &mut Arguments) -
             HealthChange::Observe { id, version, state: state?, output }
         }
         "silent" => {
-            let check = match arguments.number("lease")?.zip(arguments.word("verdict")?) {
-                Some((lease, verdict)) => UnansweredCheck::Registration { lease: LeaseId(lease), verdict },
-                None => UnansweredCheck::Named {
-                    id,
-                    version: arguments.number("version")?.unwrap_or(0),
-                    output: "unanswered".into(),
-                },
+            let (version, state, output) = match arguments.number("lease")?.zip(arguments.word::<Verdict>("verdict")?)
+            {
+                Some((lease, verdict)) => (lease, verdict.into(), "".into()),
+                None => (arguments.number("version")?.unwrap_or(0), CheckState::Critical, "unanswered".into()),
             };
+            let wait_ms = arguments.number("wait_ms")?.unwrap_or(0);
             let basis = if arguments.flag("obstacle") { Basis::Obstacle } else { Basis::Silence };
-            let finding = Box::new(Unanswered { check, basis, wait_ms: arguments.number("wait_ms")?.unwrap_or(0) });
+            let finding = Box::new(Unanswered { id, version, state, output, basis, wait_ms });
             return Ok(Command::Unanswered { tenant, subject: subject(arguments)?, finding });
         }
         "set-machine" => HealthChange::SetMachine(id),
@@ -93,7 +91,9 @@ pub(super) fn command(verb: &str, tenant: TenantId, arguments: &mut Arguments) -
 pub(super) fn show(state: &State, arguments: &mut Arguments) -> Result<String, String> {
     let (tenant, subject) = (arguments.tenant()?, subject(arguments)?);
     let found = match &subject {
-        Subject::Instance(id) => state.named(&tenant, id, None).map(|it| (it.rare.checks(), it.rare.order_label())),
+        Subject::Instance(id) => {
+            state.named(&tenant, id, None).map(|it| (it.rare.named_checks(), it.rare.order_label()))
+        }
         Subject::Machine(name) => state.machine(&tenant, name).map(|machine| (machine.checks(), None)),
     };
     let Some((checks, label)) = found else { return Ok(format!("{}: unknown", subject.name())) };

@@ -1,10 +1,10 @@
 //! Tenant settings, orders and check results in scripts.
 
 use rollcall_registry::{
-    AlertForm, AlertProgress, AlertSecret, AlertTarget, Command, Coordinates, Down, Location, OrderKind, OwnerName,
-    Protection, ProtectionState, ProtectionStatus, Quota, QuotaKind, RankWeights, Ranking, Score, ServiceName,
-    SettingChange, SettingContent, SettingOutcome, State, TargetName, TenantChecks, TenantId, TenantSetting, Trust,
-    Usage,
+    AlertForm, AlertProgress, AlertSecret, AlertTarget, CheckState, Command, Coordinates, Down, LeaseId, Location,
+    OrderKind, OrderTerms, OwnerName, Protection, ProtectionState, ProtectionStatus, Quota, QuotaKind, RankWeights,
+    Ranking, Score, ServiceName, SettingChange, SettingContent, SettingOutcome, State, TargetName, TenantChecks,
+    TenantId, TenantSetting, Trust, Usage, Verdict,
 };
 
 use super::arguments::Arguments;
@@ -38,13 +38,6 @@ pub(super) fn command(verb: &str, arguments: &mut Arguments) -> Result<Option<Co
             Some(scope) => Some(TenantChecks { scope, interval_ms: arguments.number("interval_ms")? }),
             None => None,
         }),
-        "unchecked" => {
-            return Ok(Some(Command::ForgetObserved {
-                tenant: arguments.tenant()?,
-                id: arguments.id()?,
-                lease: rollcall_registry::LeaseId(arguments.number("lease")?.ok_or("a lease is missing")?),
-            }));
-        }
         "protect" => SettingChange::Protection(protection(arguments)?),
         "release" => SettingChange::EndProtection,
         "target" => SettingChange::Target { name: target_name(arguments)?, target: target(arguments)? },
@@ -56,13 +49,10 @@ pub(super) fn command(verb: &str, arguments: &mut Arguments) -> Result<Option<Co
                 in_force: arguments.take("in_force").is_some(),
             },
         },
-        "observe" => {
-            return Ok(Some(Command::Observe {
-                tenant: arguments.tenant()?,
-                id: arguments.id()?,
-                lease: rollcall_registry::LeaseId(arguments.number("lease")?.ok_or("a lease is missing")?),
-                verdict: arguments.word("verdict")?.ok_or("a verdict is missing")?,
-            }));
+        "observe" | "unchecked" => {
+            let lease = LeaseId(arguments.number("lease")?.ok_or("a lease is missing")?);
+            let state = arguments.word::<Verdict>("verdict")?.map_or(CheckState::NotRun, CheckState::from);
+            return Ok(Some(Command::observe_unnamed(arguments.tenant()?, arguments.id()?, lease, state)));
         }
         _ => return Ok(None),
     };
@@ -188,9 +178,9 @@ pub(super) fn answer(ruled: SettingOutcome) -> Vec<String> {
 /// The orders of registered instances, then the tenant's settings.
 pub(super) fn list(state: &State, tenant: &TenantId) -> Vec<String> {
     let orders = state.orders(tenant, &rollcall_registry::Viewer::All).flat_map(|(id, orders)| {
-        let each = [("maintenance", &orders.maintenance), ("drain", &orders.drain)];
-        each.into_iter().filter_map(move |(kind, order)| {
-            let order = order.as_ref()?;
+        let each = [OrderTerms::MAINTENANCE, OrderTerms::DRAIN];
+        each.into_iter().filter_map(move |terms| {
+            let (kind, order) = (terms.kind(), orders.get(&terms)?);
             Some(format!("{id} {kind} since {} {:?}", order.since, order.reason.as_deref().unwrap_or_default()))
         })
     });

@@ -51,7 +51,7 @@ pub(super) async fn register(
         given.aim(&consul.node, by.address, &host)?;
         // A service that registered with a TTL stays while it reports. Afterwards its lease removes it.
         let has_ttl = instance.as_deref().is_some_and(|instance| {
-            let others = instance.rare.checks().iter().filter(|check| check.id() != given.id.as_str());
+            let others = instance.rare.named_checks().iter().filter(|check| check.id() != given.id.as_str());
             let mut ttls = others.filter_map(|check| check.definition.ttl_ms()).chain(given.ttl_ms());
             ttls.any(|ttl_ms| ttl_ms == instance.registration().ttl_ms)
         });
@@ -250,7 +250,7 @@ async fn report(
     let (node, mut attempts, mut is_latest) = (&consul.node, ATTEMPTS_MAX, false);
     loop {
         let Found { id, instance, takes_reports } = find(consul, by, id).await?;
-        let is_named = instance.as_ref().is_none_or(|it| it.rare.checks().iter().any(|check| check.id() == id));
+        let is_named = instance.as_ref().is_none_or(|it| it.rare.named_checks().iter().any(|check| check.id() == id));
         // Another node may have added a TTL check with this ID a moment ago.
         if !(is_latest || is_named && takes_reports) {
             node.wait_for_latest(by).await?;

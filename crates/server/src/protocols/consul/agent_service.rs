@@ -5,7 +5,7 @@ use axum::extract::{Request, State};
 use axum::http::Uri;
 use axum::response::Response;
 use rollcall_node::{Error, ReadPoint};
-use rollcall_registry::{ClientOrder, Condition, HealthChange, Order, Refusal, Revision, Subject};
+use rollcall_registry::{ClientOrder, Condition, HealthChange, Order, Refusal, Revision, Subject, OrderTerms};
 
 use super::agent::{self, ATTEMPTS_MAX};
 use super::caller::ConsulCaller;
@@ -54,7 +54,7 @@ pub(super) async fn register(
     let moved = consul.take_over(&by, &service.host, &mut checks);
     let (id, mut revision) = consul.register(&by, &service, checks, replaces_checks).await?;
     // To Consul, maintenance is one of the checks.
-    if replaces_checks && node.read(&by, |view| view.orders_for(&id).client.is_some()) {
+    if replaces_checks && node.read(&by, |view| view.orders_for(&id).get(&OrderTerms::OF_CLIENT).is_some()) {
         // An operator's order stays, whatever token the registration has.
         let end = HealthChange::Order(ClientOrder::default());
         revision = node.change_health(&by, Subject::Instance(id.clone()), end).await?;
@@ -142,7 +142,7 @@ pub(super) async fn set_maintenance(
 ) -> Result<Response, Failure> {
     let (_, instance) = consul.find_service(by, id).await?.ok_or_else(|| agent::unknown("service", id))?.key();
     let maintenance =
-        consul.node.read(by, |view| with_first_reason(maintenance, view.orders_for(&instance).client.as_ref()));
+        consul.node.read(by, |view| with_first_reason(maintenance, view.orders_for(&instance).get(&OrderTerms::OF_CLIENT)));
     match consul.node.set_own_maintenance(by, &instance, maintenance).await {
         Err(Error::Refused(Refusal::NotRegistered)) => Err(agent::unknown("service", id)),
         revision => Ok(done(revision?)),

@@ -5,7 +5,7 @@
 use std::net::IpAddr;
 
 pub(crate) use rollcall_node::hosts::{HOST, MACHINE};
-use rollcall_registry::{KeySource, Lookup, RegistrationView};
+use rollcall_registry::{KeySource, Lookup, RegistrationView, OrderTerms};
 
 use super::agent::SERVICE_CHECK;
 use super::document::{CheckStatus, Names};
@@ -59,14 +59,14 @@ pub(crate) static CHECK_ID: KeySource = KeySource {
     reads_only_registration: false,
     texts: |instance, registration, each| {
         let rare = &instance.rare;
-        let names = rare.checks().is_empty().then(|| Names::from_registration(registration)).flatten();
+        let names = rare.named_checks().is_empty().then(|| Names::from_registration(registration)).flatten();
         let implied = names
             .as_ref()
             .filter(|names| names.checks.is_empty())
             .map(|names| format!("{SERVICE_CHECK}{}", names.id));
         let unnamed = names.iter().flat_map(|names| &names.checks).map(|check| &*check.id).chain(implied.as_deref());
-        let named = rare.health().all_checks().map(|check| status::check_id(check, registration.id));
-        let others = unnamed.chain(rare.orders().machine.as_ref().map(|_| MACHINE_MAINTENANCE_CHECK));
+        let named = rare.checks().with_names().iter().map(|check| status::check_id(check, registration.id));
+        let others = unnamed.chain(rare.orders().get(&OrderTerms::OF_MACHINE).map(|_| MACHINE_MAINTENANCE_CHECK));
         let ids = named.chain(others.map(Into::into));
         ids.filter(|id| id.strip_prefix(SERVICE_CHECK) != Some(registration.id)).for_each(|id| each(&id));
     },

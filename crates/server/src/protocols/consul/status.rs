@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use rollcall_api::copy_keys;
 use rollcall_node::checks::Probe;
-use rollcall_registry::{CheckSource, CheckState, Instance, Order, RegistrationView, Status, Verdict};
+use rollcall_registry::{CheckSource, CheckState, Instance, Order, RegistrationView, Status, OrderScope, OrderTerms};
 
 use super::agent::SERVICE_CHECK;
 use super::document::{CheckKind, CheckStatus, Document};
@@ -36,9 +36,9 @@ impl Check {
         let kind = match &check.definition.source {
             CheckSource::Reports { .. } => CheckKind::Ttl,
             CheckSource::Nodes { spec } => {
-                Probe::from_json(spec).map_or(CheckKind::Http, |probe| CheckKind::of(&probe))
+                Probe::from_json(spec.json()).map_or(CheckKind::Http, |probe| CheckKind::of(&probe))
             }
-            CheckSource::Fixed => CheckKind::Fixed,
+            CheckSource::Fixed | CheckSource::Registration => CheckKind::Fixed,
         };
         let output = match check.state {
             CheckState::Expired => EXPIRED,
@@ -65,7 +65,7 @@ impl Check {
 
 /// Consul's IDs are unique on a machine, but replicas give the checks of their registrations the same ones.
 pub(super) fn check_id<'c>(check: &'c rollcall_registry::Check, instance: &str) -> Cow<'c, str> {
-    match Probe::is_of_registration(&check.definition) {
+    match check.definition.spec().is_some_and(|spec| spec.is_of_registration) {
         true => format!("{SERVICE_CHECK}{instance}:{}", check.id()).into(),
         false => check.id().into(),
     }
@@ -98,9 +98,9 @@ pub(super) fn reported(instance: &Instance) -> Finding {
 
 /// The result of the instance's `health_check`, or of that of its tenant.
 pub(super) fn observed(instance: &Instance) -> Finding {
-    match instance.rare.observed().map(|observed| observed.verdict) {
-        Some(Verdict::Degraded) => (CheckStatus::Warning, "the last check by the nodes found a problem"),
-        Some(Verdict::Error) => (CheckStatus::Critical, "the last check by the nodes failed"),
+    match instance.rare.checks().unnamed().map(|check| check.state) {
+        Some(CheckState::Warning) => (CheckStatus::Warning, "the last check by the nodes found a problem"),
+        Some(CheckState::Critical) => (CheckStatus::Critical, "the last check by the nodes failed"),
         _ => GOOD,
     }
 }
@@ -136,8 +136,8 @@ pub(super) fn checks(
     // Spring recognizes the check by this name.
     let maintenance =
         |order| Check::maintenance(format!("{MAINTENANCE_CHECK}{id}"), "Service Maintenance Mode", order);
-    checks.extend(orders.of_instance().map(maintenance));
-    checks.extend(machine_checks(instance.rare.machine_checks(), orders.machine.as_ref()));
+    checks.extend(orders.applying(|terms| terms.scope != OrderScope::Machine).map(|given| maintenance(&given.order)));
+    checks.extend(machine_checks(instance.rare.checks().of_machine(), orders.get(&OrderTerms::OF_MACHINE)));
     checks
 }
 
@@ -157,13 +157,13 @@ pub(super) fn for_each_check_status(
     mut each: impl FnMut(CheckStatus),
 ) {
     let rare = &instance.rare;
-    if registration.extras.health_check.is_some() || rare.observed().is_some() || !rare.orders().is_empty() {
+    if registration.extras.health_check.is_some() || rare.checks().unnamed().is_some() || !rare.orders().is_empty() {
         let document = Document::from_registration(registration);
         return checks(instance, registration, document.as_ref()).iter().for_each(|check| each(check.status));
     }
-    rare.checks().iter().chain(rare.machine_checks()).for_each(|check| each(CheckStatus::of(check.state)));
+    rare.checks().iter().for_each(|check| each(CheckStatus::of(check.state)));
     let (status, _) = reported(instance);
-    if rare.checks().is_empty() || status != CheckStatus::Passing {
+    if rare.named_checks().is_empty() || status != CheckStatus::Passing {
         each(status);
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use rollcall_node::{Error, Host, NewRegistration, Report, View};
 use rollcall_registry::{
-    Condition, HealthChange, Instance, InstanceId, Lifetime, NewCheck, Refusal, RegisteredChecks, RegisteredStatus,
+    Condition, HealthChange, Instance, InstanceId, LifetimeChoice, NewCheck, Refusal, RegisteredChecks, RegisteredStatus,
     Revision, Status, Subject,
 };
 
@@ -72,8 +72,8 @@ impl Consul {
     ) -> Result<(InstanceId, Revision), Failure> {
         let node = &self.node;
         let (machine, lifetime, place) = match &service.document.node {
-            Some(node) => (node.machine(), Lifetime::Checks, node.name.clone()),
-            None => (by.machine(), Lifetime::LeaseOrChecks, by.address.to_string()),
+            Some(node) => (node.machine(), LifetimeChoice::Checks, node.name.clone()),
+            None => (by.machine(), LifetimeChoice::LeaseOrChecks, by.address.to_string()),
         };
         let id = service.id();
         let ids = [
@@ -150,7 +150,7 @@ impl Consul {
             let is_own = |it: ServiceView<'_>| it.machine() == Some(by.address) && it.host == *host;
             let own = found.instances.iter().filter(|known| ServiceView::new(known).is_some_and(is_own));
             let machine = view.machine(&by.machine()).map(|it| (Subject::Machine(by.machine()), it.checks()));
-            let mut holders = own.map(|known| (Subject::Instance(known.key().1), known.rare.checks())).chain(machine);
+            let mut holders = own.map(|known| (Subject::Instance(known.key().1), known.rare.named_checks())).chain(machine);
             let (subject, known) =
                 holders.find_map(|(subject, checks)| Some((subject, checks.iter().find(|it| it.id() == &*id)?)))?;
             if !known.definition.is_elsewhere_than(&new.definition) {
@@ -186,7 +186,7 @@ impl Consul {
         }
         let (_, id) = instance.key();
         let revision = self.node.change_health(by, Subject::Instance(id.clone()), change).await?;
-        if instance.reported_status == Status::Active || instance.rare.lifetime() != Lifetime::LeaseOrChecks {
+        if instance.reported_status == Status::Active || instance.rare.health().lifetime != LifetimeChoice::LeaseOrChecks {
             return Ok(revision);
         }
         // The first check replaces the one that stood for the lease, so no report could end that one's status.

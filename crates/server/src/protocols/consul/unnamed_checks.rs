@@ -4,9 +4,7 @@
 use rollcall_api::{CheckType, HealthCheck};
 use rollcall_node::checks::{Probe, ProbeHeaders};
 use rollcall_node::{Address, NewRegistration};
-use rollcall_registry::{
-    CheckState, Condition, Instance, Lifetime, NewCheck, Observed, RegisteredChecks, RegisteredStatus, Status,
-};
+use rollcall_registry::{CheckState, Condition, Instance, LifetimeChoice, NewCheck, RegisteredChecks, RegisteredStatus, Status};
 
 use super::checks::{GivenCheck, Source, for_registry};
 use super::document::{CheckDocument, CheckKind, CheckStatus, Document};
@@ -28,7 +26,7 @@ pub(super) fn keep_states(known: &Instance, checks: &mut [NewCheck]) {
 
 /// The same service with named checks. None if it has them, or is of another protocol.
 pub(super) fn with_names(instance: &Instance) -> Option<(NewRegistration, RegisteredChecks)> {
-    let service = ServiceView::new(instance).filter(|_| instance.rare.lifetime() == Lifetime::Lease)?;
+    let service = ServiceView::new(instance).filter(|_| instance.rare.health().lifetime == LifetimeChoice::Lease)?;
     let machine = Some(service.machine()?.to_string().into());
     let mut document = Document::from_registration(&service.registration)?;
     let mut registration = instance.registration().to_registration();
@@ -47,7 +45,7 @@ pub(super) fn with_names(instance: &Instance) -> Option<(NewRegistration, Regist
     registration.extras.document = Some(document.stored());
     let (condition, status) = (Condition::Unchanged(instance.revision), Some(RegisteredStatus::Now(Status::Active)));
     let new = NewRegistration { registration: registration.pack(), condition, key: None, status };
-    Some((new, RegisteredChecks { checks, replace: false, machine, lifetime: Lifetime::LeaseOrChecks }))
+    Some((new, RegisteredChecks { checks, replace: false, machine, lifetime: LifetimeChoice::LeaseOrChecks }))
 }
 
 /// The named check that does what `health_check` did: a plain GET request, or a connection to the service's own `url`.
@@ -72,7 +70,7 @@ pub(super) fn shown(instance: &Instance, checks: &[CheckDocument]) -> Vec<Check>
     let show = |check: &CheckDocument| {
         let by_nodes = check.kind.is_made_by_nodes();
         let reported = if is_only || !by_nodes { reported(instance, by_nodes) } else { GOOD };
-        let found = match instance.rare.observed() {
+        let found = match instance.rare.checks().unnamed() {
             None if by_nodes && has_first_lease(instance) => (check.first_status, UNCHECKED),
             _ if is_only || by_nodes => status::observed(instance),
             _ => GOOD,
@@ -101,6 +99,6 @@ fn has_first_lease(instance: &Instance) -> bool {
 /// nothing.
 fn lacks_first_check(instance: &Instance) -> bool {
     let first_lease_end_ms = instance.registered_at.0 + u64::from(instance.registration().ttl_ms);
-    let began_early = |observed: Observed| observed.verdict.is_obstacle() && observed.since.0 < first_lease_end_ms;
-    has_first_lease(instance) && instance.rare.observed().is_some_and(began_early)
+    let began_early = |check: &rollcall_registry::Check| check.state.is_obstacle() && check.since.0 < first_lease_end_ms;
+    has_first_lease(instance) && instance.rare.checks().unnamed().is_some_and(began_early)
 }

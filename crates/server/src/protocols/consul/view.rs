@@ -218,7 +218,7 @@ fn scalar(value: MetadataValue<'_>) -> Option<&str> {
 mod tests {
     use rollcall_registry::registration::Extras;
     use rollcall_registry::{
-        LeaseId, Metadata, Observed, Presence, RareFields, Registration, Revision, ServiceName, Status, TenantId,
+        LeaseId, Check, Checks, Metadata, Presence, RareFields, Registration, Revision, ServiceName, Status, TenantId,
         Verdict, WallTime,
     };
 
@@ -251,6 +251,11 @@ mod tests {
             created_revision: Revision(7),
             registered_at: WallTime(0),
         }
+    }
+
+    fn with_result(verdict: Verdict, since: u64) -> RareFields {
+        let check = Check::unnamed(verdict.into(), WallTime(since));
+        RareFields::default().with_checks(|all| *all = Checks::new(Some(check), Vec::new(), Vec::new()))
     }
 
     fn check(id: &str, kind: CheckKind) -> CheckDocument {
@@ -301,7 +306,7 @@ mod tests {
         for (verdict, status) in
             [(Verdict::Degraded, "warning"), (Verdict::NoRoute, "passing"), (Verdict::Healthy, "passing")]
         {
-            instance.rare = instance.rare.with_observed(Some(Observed { verdict, since: WallTime(0) }));
+            instance.rare = with_result(verdict, 0);
             expect(&instance, "passing", status);
         }
         instance.reported_status = Status::Degraded;
@@ -316,17 +321,16 @@ mod tests {
         let mut instance = instance(Some(document(vec![check("http", CheckKind::Http)])));
         assert_eq!(statuses(&instance), [("http".to_owned(), "critical")], "nobody has checked it yet");
         for (since, status) in [(9_999, "critical"), (10_000, "passing")] {
-            let observed = Observed { verdict: Verdict::NoAddress, since: WallTime(since) };
-            instance.rare = instance.rare.with_observed(Some(observed));
+ instance.rare = with_result(Verdict::NoAddress, since);
             assert_eq!(statuses(&instance), [("http".to_owned(), status)], "no check has run since {since} ms");
         }
-        let observed = Observed { verdict: Verdict::Healthy, since: WallTime(0) };
-        (instance.rare, instance.revision) = (instance.rare.with_observed(Some(observed)), Revision(8));
+        
+        (instance.rare, instance.revision) = (with_result(Verdict::Healthy, 0), Revision(8));
         assert_eq!(statuses(&instance), [("http".to_owned(), "passing")]);
         instance.presence = Presence::Lapsed;
         assert_eq!(statuses(&instance), [("http".to_owned(), "critical")]);
         for (verdict, output) in [(Verdict::NoAddress, "could not make this check"), (Verdict::Error, "failed")] {
-            instance.rare = instance.rare.with_observed(Some(Observed { verdict, since: WallTime(0) }));
+            instance.rare = with_result(verdict, 0);
             let view = ServiceView::new(&instance).unwrap();
             assert!(view.checks[0].output.contains(output), "{verdict:?}: {}", view.checks[0].output);
         }

@@ -69,7 +69,7 @@ async fn answer(
     let instance = found.ok_or_else(|| services::not_found(&id).with_read_headers(shown))?.instance;
     let mut check = match name {
         None => node.check_info(&by, &instance, checks),
-        Some(name) if instance.rare.checks().iter().any(|check| check.id() == name) => {
+        Some(name) if instance.rare.named_checks().iter().any(|check| check.id() == name) => {
             node.named_check_info(&by, &instance, checks, name)
         }
         Some(name) => return Err(named_checks::not_found(name).with_read_headers(shown)),

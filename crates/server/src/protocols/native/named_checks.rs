@@ -72,7 +72,7 @@ pub(super) async fn register(
         if is_signed && !check.headers.is_empty() {
             return Some(check.fault(SECRET_IN_SIGNED));
         }
-        // An SDK gives up if it cannot register again. So while checks are off, the instance waits for them as `error`.
+        // An SDK gives up if it cannot register again. So while checks are off, the node accepts them.
         if node.checks_enabled() { may_run(node, check, url).err() } else { check.probe_at(url).err() }
     };
     let faults: Faults = checks.iter().filter_map(fault).collect();

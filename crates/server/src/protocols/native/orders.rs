@@ -7,7 +7,7 @@ use rollcall_api::{OrderList, OrderOutcome, OrderRequest, OrdersEntry, Problem, 
 use rollcall_node::{Node, ReadPoint, to_api_orders, to_api_status};
 use rollcall_registry::health::REASON_BYTES_MAX;
 use rollcall_registry::ids::check_name;
-use rollcall_registry::{InstanceId, OrderKind, Orders, SettingChange, SettingOutcome};
+use rollcall_registry::{InstanceId, OrderKind, Orders, SettingChange, SettingOutcome, OrderTerms};
 use serde_json::Value;
 
 use super::{filter_orders, params};
@@ -129,7 +129,7 @@ pub(super) async fn list(State(node): State<Node>, by: RequestCaller, uri: Uri) 
                 build!(OrdersEntry {
                     service_id: id.as_str().to_owned(),
                     present: false,
-                    operator: to_api_orders(&Orders::for_unregistered(order.clone())),
+                    operator: to_api_orders(&Orders::default().with(OrderTerms::MAINTENANCE, Some(order.clone()))),
                 })
             });
             (present.chain(absent).collect::<Vec<_>>(), view.revision())

@@ -17,8 +17,7 @@ pub(crate) static CHECKS: Setting<ChecksRequest, ChecksSetting> = Setting {
         "setChecks",
         "Set which of the tenant's instances are checked\n\n\
          `asked` (default): instances that ask for checks. `all`: all instances with a URL that can be checked. `none`: \
-         no instances. The cluster forgets the results of instances that are no longer checked. Those with named checks \
-         become `error` and stay registered; `taken_out` counts them.",
+         no instances. The cluster forgets the results of checks that do not run, so they do not count.",
     ),
     delete: ("resetChecks", "Check only the tenant's instances that ask for it"),
     shows: "The setting",
@@ -50,7 +49,6 @@ fn answer(node: &Node, by: &RequestCaller) -> ChecksSetting {
         interval_ms: own.and_then(|own| own.interval_ms),
         default: own.is_none(),
         enabled: node.checks_enabled(),
-        taken_out: (scope == CheckScope::Nobody).then(|| node.count_in_need_of_checks(by)),
     })
 }
 
