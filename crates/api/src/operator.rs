@@ -10,7 +10,7 @@ use crate::order_filter::{FilterOrder, OrderFilter};
 use crate::service::{Status, UnknownWord, words};
 
 words! {
-    /// The result of health checks. `error` comes from a check with a `url`.
+    /// The result of health checks.
     Verdict { Healthy = "healthy", Degraded = "degraded", Error = "error" }
 }
 

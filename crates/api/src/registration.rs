@@ -67,10 +67,10 @@ pub struct Registration {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u32>,
     /// How long the instance stays registered as `offline` after its lease has expired. 0 removes it at once.
-    /// Default: 0.
+    /// Default: 0, or three days if `health_check` renews the lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reap_after_ms: Option<u32>,
-    /// A single check, which can renew the lease. Otherwise prefer `checks`, where each failure is an `error`.
+    /// A check without a name, which can renew the lease. Unlike those of `checks`, it does not count until it has a result.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health_check: Option<HealthCheck>,
     /// The status that the instance reports. Default: a new or changed registration is `active`, and an unchanged one

@@ -1,14 +1,16 @@
 //! Maintenance and drains for all instances of a host or a service.
 
+use crate::write::has_finished_upgrade;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use rollcall_registry::{
-    ClientOrder, Command, Filter, FilterOrder, HealthChange, Instance, OrderFilter, OrderKind, OrderTerms, Outcome,
-    Refusal, Revision, SettingChange, Status, Subject, TenantId, Viewer, marks, plain_host,
+    ClientOrder, Command, Filter, FilterOrder, GuardedOrder, HealthChange, Instance, OrderFilter, OrderKind,
+    OrderTerms, Outcome, Refusal, Revision, ServiceName, SettingChange, Status, Subject, TenantId, Viewer, marks,
+    plain_host,
 };
-use rollcall_replica::SubmitError;
+use rollcall_replica::{Applied, SubmitError};
 use tokio::time::Instant;
 
 use crate::access::forbidden;
@@ -65,17 +67,35 @@ impl Node {
             if !force {
                 self.check_others_serve(by, &found).await?;
             }
-            if kind == OrderKind::Drain {
-                let give = |it: &Instance| SettingChange::GiveOrder { id: it.key().1, kind, reason: reason.clone() };
-                return self.order_each(by, &found, give).await;
-            }
-            let (filter, reason) = (Box::new(filter.clone()), reason.clone());
-            match self.submit_setting(by, SettingChange::GiveFilterOrder { filter, reason, orders_seen }).await {
-                Err(Error::Refused(Refusal::ConditionFailed { .. })) => {}
-                outcome => {
-                    let changed = outcome?.changed;
-                    return self.finish_sweeps(by).await.map(|_| changed);
+            let is_guarded = !force && has_finished_upgrade(&self.running(by).replica);
+            let guarded = |taken: &[Arc<Instance>]| {
+                let names: BTreeSet<_> =
+                    taken.iter().filter(|it| it.serves()).map(|it| it.registration().name).collect();
+                let names = names.into_iter().take(GuardedOrder::SERVICES_MAX);
+                let services = names.filter_map(|name| ServiceName::parse(name).ok()).collect();
+                let drained = (kind == OrderKind::Drain).then(|| taken.iter().map(|it| it.key().1).collect());
+                let (filter, reason) = (filter.clone(), reason.clone());
+                SettingChange::GuardedOrder(Box::new(GuardedOrder { filter, reason, services, drained }))
+            };
+            let drain =
+                |it: &Arc<Instance>| SettingChange::GiveOrder { id: it.key().1, kind, reason: reason.clone() };
+            let given = match (kind, is_guarded) {
+                (OrderKind::Drain, true) => self.order_in_parts(by, &found, |part| vec![guarded(part)]).await,
+                (OrderKind::Drain, false) => {
+                    self.order_in_parts(by, &found, |part| part.iter().map(drain).collect()).await
                 }
+                (OrderKind::Maintenance, true) => self.submit_setting(by, guarded(&found)).await.map(|it| it.changed),
+                (OrderKind::Maintenance, false) => {
+                    let (filter, reason) = (Box::new(filter.clone()), reason.clone());
+                    let change = SettingChange::GiveFilterOrder { filter, reason, orders_seen };
+                    self.submit_setting(by, change).await.map(|it| it.changed)
+                }
+            };
+            match given {
+                // Another change came first. The next round names the services that this order would take.
+                Err(Error::Refused(Refusal::ConditionFailed { .. })) => {}
+                Ok(changed) => return self.finish_sweeps(by).await.map(|_| changed),
+                Err(error) => return Err(error),
             }
         }
     }
@@ -92,7 +112,8 @@ impl Node {
             self.wait_for_latest(by).await?;
             let mut found = self.matching(by, filter).await;
             found.retain(|instance| instance.rare.orders().get(&OrderTerms::DRAIN).is_some());
-            return self.order_each(by, &found, |it| SettingChange::LiftOrder { id: it.key().1, kind }).await;
+            let lift = |it: &Arc<Instance>| SettingChange::LiftOrder { id: it.key().1, kind };
+            return self.order_in_parts(by, &found, |part| part.iter().map(lift).collect()).await;
         }
         let outcome = self.submit_setting(by, SettingChange::LiftFilterOrder(Box::new(filter.clone()))).await?;
         let is_of_machine =
@@ -225,22 +246,24 @@ impl Node {
     }
 
     /// Passes over instances that have left meanwhile.
-    async fn order_each(
+    async fn order_in_parts(
         &self,
         by: &Caller,
         instances: &[Arc<Instance>],
-        change: impl Fn(&Instance) -> SettingChange,
+        changes: impl Fn(&[Arc<Instance>]) -> Vec<SettingChange>,
     ) -> Result<bool, Error> {
         let mut changed = false;
         for part in instances.chunks(DRAINED_TOGETHER) {
-            let commands = part.iter().map(|it| Command::ChangeSetting {
-                tenant: by.tenant.clone(),
-                change: change(it),
-                by: None,
-            });
+            let command = |change| Command::ChangeSetting { tenant: by.tenant.clone(), change, by: None };
             // The client must not think that nothing was changed.
             let partly = |error| if changed { SubmitError::Unknown.into() } else { error };
-            let applied = self.submit_all(by, commands.collect()).await.map_err(partly)?;
+            let applied =
+                self.submit_all(by, changes(part).into_iter().map(command).collect()).await.map_err(partly)?;
+            if let [Applied { outcome: Outcome::Refused(refusal @ Refusal::ConditionFailed { .. }), .. }] =
+                applied[..]
+            {
+                return Err(partly(refusal.into()));
+            }
             changed |=
                 applied.iter().any(|it| matches!(it.outcome, Outcome::TenantSetting(outcome) if outcome.changed));
         }

@@ -7,12 +7,12 @@ use futures_util::future::{BoxFuture, FutureExt};
 use rollcall_registry::{
     Actor, ClusterSeed, Command, Condition, Defined, DefinitionChange, FEATURE_LEVEL_MIN, FeatureLevel,
     FederationCommand, FederationOutcome, HeartbeatOutcome, Instance, InstanceId, JoinToken, JoinTokenCommand,
-    JoinTokenId, LeaseId, LeaseSet, Metadata, Outcome, OwnerKey, PackedRegistration, Refusal, Registered,
-    RegisteredChecks, RegisteredStatus, Revision, SettingChange, SettingOutcome, SignatureCommand, SignatureMode,
-    Signing, State, Status, TenancyCommand, Viewer, WallTime, WriteScope,
+    JoinTokenId, LeaseId, LeaseSet, LifetimeChoice, Metadata, Outcome, OwnerKey, PackedRegistration, Refusal,
+    Registered, RegisteredChecks, RegisteredStatus, Revision, SettingChange, SettingOutcome, SignatureCommand,
+    SignatureMode, Signing, State, Status, TenancyCommand, Viewer, WallTime, WriteScope,
 };
 use rollcall_replica::{
-    Applied, JoinSecret, OperateError, Operation, OperationOptions, OperationReport, SubmitError,
+    Applied, JoinSecret, OperateError, Operation, OperationOptions, OperationReport, Replica, SubmitError,
 };
 use zeroize::Zeroizing;
 
@@ -179,6 +179,10 @@ impl Node {
         mut checks: RegisteredChecks,
     ) -> Result<Registered, Error> {
         self.switch_off_if_needed(by, &mut checks.checks);
+        if checks.lifetime == LifetimeChoice::Undecided && !has_finished_upgrade(&self.running(by).replica) {
+            // The end of the upgrade changes it back.
+            checks.lifetime = LifetimeChoice::LeaseOrChecks;
+        }
         self.submit_registration(by, new, Some(Box::new(checks))).await
     }
 
@@ -506,6 +510,11 @@ impl Node {
         };
         Ok((before, after))
     }
+}
+
+/// Whether the cluster takes the commands that the previous release does not know.
+pub(crate) fn has_finished_upgrade(replica: &Replica) -> bool {
+    replica.feature_level() > FEATURE_LEVEL_MIN
 }
 
 /// Such a command reaches the leader also from a node that is behind, and that may not know of `auth` yet (P21).

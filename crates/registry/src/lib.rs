@@ -94,8 +94,8 @@ pub use health::changes::{Basis, ClientOrder, HealthChange, NewCheck, Registered
 pub use health::checks::{
     Check, CheckDefinition, CheckScope, CheckSecret, CheckSource, CheckState, Checks, TenantChecks, Verdict,
 };
-pub use health::lifetime::{Lifetime, LifetimeChoice, Presence};
-pub use health::order_filter::{FilterOrder, OrderFilter, plain_host};
+pub use health::lifetime::{LONG_TTL_MS, Lifetime, LifetimeChoice, Presence, REAP_AFTER_MS};
+pub use health::order_filter::{FilterOrder, GuardedOrder, OrderFilter, plain_host};
 pub use health::orders::{GivenOrder, Order, OrderAuthor, OrderEnd, OrderKind, OrderScope, OrderTerms, Orders};
 pub use health::protection::{Protection, ProtectionError, ProtectionState, ProtectionStatus};
 pub use health::spec::CheckSpec;

@@ -7,6 +7,7 @@
 #[cfg(any(test, fuzzing))]
 pub(crate) mod samples;
 
+use crate::health::lifetime::LifetimeChoice;
 use std::borrow::Cow::{self, Borrowed};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -111,8 +112,20 @@ impl Command {
     /// The feature level that a cluster needs for the command. No node writes below level 10, so the commands of
     /// earlier levels have that one too.
     pub fn feature_level(&self) -> FeatureLevel {
+        let is_new_state = |state: CheckState| state == CheckState::NotRun || state.is_obstacle();
         match self {
-            Self::Tenancy(_) | Self::AccessToken(AccessTokenCommand::RevokeByForce { .. }) => FeatureLevel(11),
+            Self::Tenancy(_)
+            | Self::AccessToken(AccessTokenCommand::RevokeByForce { .. })
+            | Self::ChangeSetting { change: SettingChange::GuardedOrder(_), .. } => FeatureLevel(11),
+            Self::Register { checks: Some(given), .. } if given.lifetime == LifetimeChoice::Undecided => {
+                FeatureLevel(11)
+            }
+            Self::Health { change: HealthChange::Observe { id, state, .. }, .. }
+                if **id != *UNNAMED_CHECK && is_new_state(*state) =>
+            {
+                FeatureLevel(11)
+            }
+            _ if self.defined_checks().iter().any(|new| is_new_state(new.first)) => FeatureLevel(11),
             Self::Register { .. }
             | Self::Renew { .. }
             | Self::Heartbeat { .. }
@@ -402,6 +415,9 @@ mod tests {
                 "1b03017401",
                 "1b040174",
                 "070507",
+                "09017412010168000001017201017301010169",
+                "120174140169090001020000016e0175000000000000000000000000000000 03",
+                "1301740001690301630405016f00",
             ]
         );
         for (command, stored) in commands.iter().zip(&stored) {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::alerting::{AlertProgress, AlertTarget};
 use crate::digest::DigestFields;
 use crate::health::checks::TenantChecks;
-use crate::health::order_filter::OrderFilter;
+use crate::health::order_filter::{GuardedOrder, OrderFilter};
 use crate::health::orders::{Order, OrderKind};
 use crate::health::protection::{Protection, ProtectionState, WINDOW_PARTS};
 use crate::ids::{InstanceId, OwnerName, Revision, ServiceName, TargetName, TenantId};
@@ -277,7 +277,7 @@ pub enum SettingChange {
     GiveFilterOrder {
         filter: Box<OrderFilter>,
         reason: Option<Box<str>>,
-        /// How many such orders the tenant must have. Otherwise two could each leave a service only the other's instances.
+        /// How many such orders the tenant must have. It is the guard of a cluster that has no [`Self::GuardedOrder`] yet.
         orders_seen: Option<u32>,
     },
     LiftFilterOrder(Box<OrderFilter>),
@@ -290,6 +290,8 @@ pub enum SettingChange {
     },
     /// The service no longer counts as down, and the present problems of its instances cause no more alerts.
     DismissService(ServiceName),
+    /// Is refused with [`crate::Refusal::ConditionFailed`] if its guard does not hold.
+    GuardedOrder(Box<GuardedOrder>),
 }
 
 impl SettingChange {
@@ -326,6 +328,7 @@ impl SettingChange {
             | Self::CoverMachine(_)
             | Self::Dismiss { .. }
             | Self::DismissService(_) => 1_024,
+            Self::GuardedOrder(order) => order.bytes(),
             Self::EndProtection | Self::Access(_) => 0,
             Self::Target { name, target } => {
                 let text = |target: &AlertTarget| target.url.len() + target.secret.expose().len();

@@ -252,6 +252,10 @@ fn describe_setting(change: &SettingChange) -> (&'static str, String) {
         SettingChange::GiveFilterOrder { filter, .. } => {
             (describe_maintenance(true), to_api_filter(filter).to_string())
         }
+        SettingChange::GuardedOrder(order) => {
+            let action = if order.drained.is_some() { "drain.begin" } else { describe_maintenance(true) };
+            (action, to_api_filter(&order.filter).to_string())
+        }
         SettingChange::LiftFilterOrder(filter) => (describe_maintenance(false), to_api_filter(filter).to_string()),
         SettingChange::CoverMachine(address) => (describe_maintenance(true), format!("host {address}")),
         SettingChange::Dismiss { service, .. } | SettingChange::DismissService(service) => {

@@ -15,6 +15,7 @@ mod report;
 mod share;
 mod source;
 
+use crate::write::has_finished_upgrade;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -193,7 +194,13 @@ impl Shared {
 
     /// The state and the output of a named check while checks are off.
     fn result_while_off(&self) -> (CheckState, &'static str) {
-        (CheckState::Passing, "")
+        match has_finished_upgrade(&self.replica) {
+            true => {
+                (CheckState::NotRun, "the nodes do not run this check: checks are off for the nodes or the tenant")
+            }
+            // This is the only state of the previous release that does not count against an instance.
+            false => (CheckState::Passing, ""),
+        }
     }
 
     async fn submit(&self, command: Command) -> Result<(), SubmitError> {

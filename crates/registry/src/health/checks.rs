@@ -34,7 +34,7 @@ text_enum! {
     Verdict {
         Healthy = "healthy",
         Degraded = "degraded",
-                Error = "error",
+        Error = "error",
         /// The nodes may not connect to any address of the instance.
         NoAddress = "no_address",
         /// The nodes' network has no route to the instance.

@@ -1,12 +1,21 @@
 //! What keeps an instance registered.
 
+use crate::ids::TenantId;
+use crate::state::State;
 use serde::{Deserialize, Serialize};
 
 use super::Health;
 use super::checks::{Check, CheckState};
 use super::spec::UnnamedSpec;
-use crate::instance::Instance;
-use crate::registration::text_enum;
+use crate::instance::{Instance, RareFields};
+use crate::registration::{Registration, text_enum};
+
+/// 30 days: the lease of an instance whose client can name none, and may never send a heartbeat.
+pub const LONG_TTL_MS: u32 = 2_592_000_000;
+
+/// Three days: how long an instance that the nodes keep alive stays registered while it is down. No client would register
+/// it again, so it must survive a long weekend.
+pub const REAP_AFTER_MS: u32 = 259_200_000;
 
 /// What keeps an instance registered now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,12 +36,16 @@ text_enum! {
         LeaseOrChecks = "lease_or_checks",
         /// The lease runs out only while a check asks for reports within it. Otherwise the state machine renews it.
         Checks = "checks",
+        /// For a lease of [`LONG_TTL_MS`]. The state machine renews it, until the first heartbeat makes this
+        /// [`Self::LeaseOrChecks`], or the first named check makes it [`Self::Checks`].
+        Undecided = "undecided",
     }
 }
 
 impl Health {
     pub(crate) fn settle_lifetime(&mut self) {
-        if self.lifetime == LifetimeChoice::LeaseOrChecks && !self.checks.named().is_empty() {
+        let is_open = matches!(self.lifetime, LifetimeChoice::LeaseOrChecks | LifetimeChoice::Undecided);
+        if is_open && !self.checks.named().is_empty() {
             self.lifetime = LifetimeChoice::Checks;
         }
     }
@@ -40,7 +53,11 @@ impl Health {
     /// Whether a client must renew a lease with this TTL.
     pub(crate) fn needs_heartbeats(&self, lease_ms: u32) -> bool {
         let mut ttls = self.checks.named().iter().filter_map(|check| check.definition.ttl_ms());
-        self.lifetime != LifetimeChoice::Checks || ttls.any(|ttl_ms| ttl_ms <= lease_ms)
+        match self.lifetime {
+            LifetimeChoice::Lease | LifetimeChoice::LeaseOrChecks => true,
+            LifetimeChoice::Checks => ttls.any(|ttl_ms| ttl_ms <= lease_ms),
+            LifetimeChoice::Undecided => false,
+        }
     }
 }
 
@@ -107,17 +124,57 @@ impl Instance {
         self.renewing_spec().is_some()
     }
 
-    /// Whether the unnamed check renews the lease in this state. None without a result, and if it renews no lease.
-    pub(crate) fn is_renewed_by(&self, state: CheckState) -> Option<bool> {
-        state.effect()?;
-        // The previous release calls each failure a warning, unless the check has a URL of its own.
-        let is_warning_an_answer = self.renewing_spec()?.url.is_some();
-        Some(state == CheckState::Passing || state == CheckState::Warning && is_warning_an_answer)
-    }
-
     /// Whether the check that would renew the lease does not run. The lease then removes nothing.
     pub fn awaits_verdict(&self) -> bool {
         self.rare.checks().unnamed().map_or(self.is_lapsed(), |check| check.state.is_obstacle())
             && self.has_renewing_check()
+    }
+}
+
+impl RareFields {
+    /// The fields after a heartbeat, if that decides the lifetime.
+    pub(crate) fn after_first_heartbeat(&self) -> Option<Self> {
+        let health = Some(self.health()).filter(|health| health.lifetime == LifetimeChoice::Undecided)?;
+        Some(self.with_health(Health { lifetime: LifetimeChoice::LeaseOrChecks, ..health.clone() }))
+    }
+}
+
+impl State {
+    /// Whether the unnamed check renews the lease in this state. None without a result, and if it renews no lease.
+    pub(crate) fn renews_lease(&self, instance: &Instance, state: CheckState) -> Option<bool> {
+        state.effect()?;
+        // The previous release calls each failure a warning, unless the check has a URL of its own.
+        let is_warning_an_answer = instance.renewing_spec()?.url.is_some() || self.has_tenant_rules();
+        Some(state == CheckState::Passing || state == CheckState::Warning && is_warning_an_answer)
+    }
+
+    /// Gives the instances of earlier releases the lifetimes that they would get today, because no client registers them
+    /// again. Their ids, leases and checks stay.
+    pub(crate) fn adopt_lifetimes(&mut self, tenant: &TenantId) {
+        self.suspects.forget_forecast(tenant);
+        for slot in self.ids(tenant).into_iter().flat_map(|ids| ids.values().copied()).collect::<Vec<_>>() {
+            if let Some(instance) = self.instance(slot).with_todays_lifetime() {
+                self.change_within(slot, instance);
+            }
+        }
+    }
+}
+
+impl Instance {
+    /// None if it has that.
+    fn with_todays_lifetime(&self) -> Option<Self> {
+        let (view, health) = (self.registration.stored_view(), self.rare.health());
+        if view.extras.signature.is_some() || !self.has_lease() {
+            return None;
+        }
+        if self.has_renewing_check() {
+            let longer = || Registration { reap_after_ms: REAP_AFTER_MS, ..view.to_registration() }.pack();
+            return (view.reap_after_ms == 0).then(|| Self { registration: longer(), ..self.clone() });
+        }
+        // Only the protocols that keep a document gave such a lease unasked.
+        let is_unasked = view.ttl_ms == LONG_TTL_MS && view.extras.document.is_some();
+        let undecided = || Health { lifetime: LifetimeChoice::Undecided, ..health.clone() };
+        (is_unasked && health.needs_heartbeats(view.ttl_ms) && health.checks.named().is_empty())
+            .then(|| Self { rare: self.rare.with_health(undecided()), ..self.clone() })
     }
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::digest::DigestFields;
 use crate::health::orders::Order;
 use crate::health::trouble::marks;
-use crate::ids::{NAME_BYTES_MAX, ServiceName};
+use crate::ids::{InstanceId, NAME_BYTES_MAX, ServiceName};
 use crate::index::host::host_and_port;
 use crate::instance::Instance;
 use crate::query::filter::VersionRange;
@@ -63,4 +63,25 @@ pub(crate) fn hosts_of(instance: &Instance) -> impl Iterator<Item = Box<str>> {
     let address = host_and_port(instance.registration.stored_view().url);
     let host = address.and_then(|address| address.split(if address.starts_with('[') { ']' } else { ':' }).next());
     host.into_iter().chain(instance.metadata_text(marks::MACHINE)).map(plain_host)
+}
+
+/// An order for the instances that a filter matches, which must not take the last ones of a service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GuardedOrder {
+    pub filter: OrderFilter,
+    pub reason: Option<Box<str>>,
+    /// Each must keep an instance that serves, and that the filter does not match.
+    pub services: Vec<ServiceName>,
+    /// The instances to drain. None orders maintenance for the filter.
+    pub drained: Option<Vec<InstanceId>>,
+}
+
+impl GuardedOrder {
+    /// Heartbeats wait while the state machine reads the services.
+    pub const SERVICES_MAX: usize = 1_000;
+
+    pub(crate) fn bytes(&self) -> usize {
+        let ids = self.drained.iter().flatten().map(InstanceId::as_str);
+        1_024 + self.services.iter().map(ServiceName::as_str).chain(ids).map(str::len).sum::<usize>()
+    }
 }

@@ -318,7 +318,7 @@ impl State {
         self.down.begun.tenants().chain(self.down.foreseen.tenants()).collect()
     }
 
-    fn offered(&self, tenant: &TenantId, service: &str, viewer: &Viewer) -> Matches<'_> {
+    pub(crate) fn offered(&self, tenant: &TenantId, service: &str, viewer: &Viewer) -> Matches<'_> {
         let (names, statuses) = (vec![service.into()], vec![Status::Active, Status::Degraded]);
         self.find(tenant, &Filter { names, statuses, viewer: viewer.clone(), ..Filter::default() })
     }

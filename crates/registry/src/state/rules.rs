@@ -43,6 +43,9 @@
 //!
 //! - A tenant without a stored mode is open, and the mode `open` is not stored. In `access_mode` and `change_setting`;
 //!   script `tenants_keep_their_mode`.
+//! - A warning renews a lease only if its check has a URL of its own. Instances keep the lifetimes that earlier releases
+//!   gave them, and the adoption changes those. In `renews_lease` and `adopt_lifetimes`; script
+//!   `lifetimes_change_with_the_rules`.
 //!
 //! Until then, checkpoints also keep the form that the previous release reads. They have no [`super::PastDelta`], so
 //! each change counts towards the history with its whole instance, and all tenants share one sequence. That changes no
@@ -145,6 +148,9 @@ impl State {
         self.store_access_modes(self.tenants_in_use());
         self.tables.rules.put(AdoptedRules(TENANT_RULES));
         self.history.divide_by_tenant();
+        for tenant in self.tenants.keys().cloned().collect::<Vec<_>>() {
+            self.adopt_lifetimes(&tenant);
+        }
         true
     }
 }

@@ -470,6 +470,7 @@ impl State {
             SettingChange::GiveFilterOrder { filter, reason, orders_seen } => {
                 self.give_filter_order(tenant, filter, reason.as_deref(), *orders_seen)
             }
+            SettingChange::GuardedOrder(order) => self.give_guarded_order(tenant, order),
             SettingChange::LiftFilterOrder(filter) => Ok(self.lift_filter_order(tenant, filter)),
             SettingChange::CoverMachine(name) => Ok(self.cover_machine(tenant, name)),
             SettingChange::Dismiss { service: _, failure } => self.dismiss(tenant, *failure),

@@ -13,7 +13,7 @@ use crate::health::apply::check_rows::CheckKey;
 use crate::health::apply::checks::Registrant;
 use crate::health::changes::RegisteredChecks;
 use crate::health::checks::UNNAMED_CHECK;
-use crate::health::lifetime::Presence;
+use crate::health::lifetime::{LONG_TTL_MS, Presence};
 use crate::history::ChangeKind;
 use crate::ids::{ClusterTime, InstanceId, LeaseId, PrincipalId, Revision, TenantId};
 use crate::index::Slot;
@@ -194,7 +194,7 @@ impl State {
                     Some(slot) if self.instance(slot).tenant != *tenant => not_found.push(*lease),
                     Some(slot) if self.instance(slot).lease != *lease => superseded.push(*lease),
                     Some(slot) if self.check_actor(slot, by).is_err() => not_found.push(*lease),
-                    Some(slot) => self.renew_slot(slot),
+                    Some(slot) => self.take_heartbeat(slot),
                     None => not_found.push(*lease),
                 }
             }
@@ -238,9 +238,10 @@ impl State {
             self.check_quota(tenant, Some(slot), bytes + before.rare.health().quota_bytes())?;
         }
         if status == before.reported_status && reported.is_none() {
-            self.renew_slot(slot);
+            self.take_heartbeat(slot);
         } else {
             let mut rare = reported.map_or(before.rare.clone(), |reported| before.rare.with_reported(reported));
+            rare = rare.after_first_heartbeat().unwrap_or(rare);
             // The metadata can name another machine.
             if self.has_filter_orders(tenant) {
                 rare = self.on_its_machine(Instance { rare, ..Instance::clone(before) }).rare;
@@ -249,6 +250,15 @@ impl State {
         }
         let entry = self.entry(slot);
         Ok(HeartbeatOutcome { lease: entry.instance.lease, ttl_ms: entry.ttl_ms, revision: entry.instance.revision })
+    }
+
+    fn take_heartbeat(&mut self, slot: Slot) {
+        let entry = self.entry(slot);
+        // The TTL comes first, so that an ordinary heartbeat does not wait for the memory of the rare fields.
+        match (entry.ttl_ms == LONG_TTL_MS).then(|| entry.instance.rare.after_first_heartbeat()).flatten() {
+            Some(rare) => self.report(slot, entry.instance.reported_status, rare),
+            None => self.renew_slot(slot),
+        }
     }
 
     /// Renews the lease. It is a visible change if the status or the fields are new.

@@ -12,7 +12,7 @@ use crate::{
 /// A command in each stored form.
 pub fn commands() -> Vec<Command> {
     let released = [writes(), others(), health(), bindings(), scopes(), outages(), check_rules(), service_orders()];
-    released.into_iter().flatten().chain([service_dismissal()]).chain(tenancy()).collect()
+    released.into_iter().flatten().chain([service_dismissal()]).chain(tenancy()).chain(model_of_health()).collect()
 }
 
 fn registration(id: &InstanceId) -> PackedRegistration {
@@ -197,4 +197,25 @@ fn tenancy() -> Vec<Command> {
     ];
     let revocation = Command::AccessToken(AccessTokenCommand::RevokeByForce { id: AccessTokenId(7) });
     commands.map(Command::Tenancy).into_iter().chain([revocation]).collect()
+}
+
+fn model_of_health() -> [Command; 3] {
+    let (tenant, id) = (TenantId::parse("t").expect("a name"), InstanceId::parse("i").expect("a name"));
+    let order = crate::GuardedOrder {
+        filter: crate::OrderFilter { host: Some("h".into()), name: None, version: None },
+        reason: Some("r".into()),
+        services: vec![ServiceName::parse("s").expect("a name")],
+        drained: Some(vec![id.clone()]),
+    };
+    let undecided = RegisteredChecks { lifetime: LifetimeChoice::Undecided, ..RegisteredChecks::default() };
+    let change = HealthChange::Observe { id: "c".into(), version: 4, state: CheckState::NotRun, output: "o".into() };
+    [
+        Command::ChangeSetting {
+            tenant: tenant.clone(),
+            change: SettingChange::GuardedOrder(order.into()),
+            by: None,
+        },
+        Command::register(tenant.clone(), registration(&id), Condition::None).with_checks(undecided),
+        Command::Health { tenant, subject: Subject::Instance(id), change, by: None },
+    ]
 }

@@ -62,7 +62,7 @@ fn command(random: &mut Random, registry: &State) -> Command {
                 checks: (0..random.below(3)).map(|_| new_check(random)).collect(),
                 replace: random.once_in(4),
                 machine: random.once_in(2).then_some(machine),
-                lifetime: random.pick(LifetimeChoice::ALL),
+                lifetime: random.pick(&LifetimeChoice::ALL[..3]),
             };
             return Command::register(tenant, same.unwrap_or(registration.pack()), Condition::None)
                 .with_checks(checks);

@@ -145,6 +145,7 @@ impl Model {
             SettingChange::Access(_) => unreachable!("random settings have no access mode"),
             SettingChange::GiveFilterOrder { .. }
             | SettingChange::LiftFilterOrder(_)
+            | SettingChange::GuardedOrder(_)
             | SettingChange::CoverMachine(_)
             | SettingChange::DismissService(_) => unreachable!("`services` has its model"),
             SettingChange::Dismiss { .. } | SettingChange::GiveOrder { kind: OrderKind::Maintenance, .. } => {

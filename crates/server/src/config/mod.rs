@@ -223,7 +223,6 @@ impl Config {
         };
         CommonSettings {
             registrations,
-            ttl_ms_configured: self.ttl_ms_default,
             metrics_open: self.metrics_open,
             auth: self.auth,
             insecure: self.insecure,

@@ -116,8 +116,6 @@ pub(crate) const OPEN_TO_CLIENTS: &str = "is beyond loopback, where anyone can r
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CommonSettings {
     pub(crate) registrations: RegistrationLimits,
-    /// The operator's `ttl_ms_default`, if it is set.
-    pub(crate) ttl_ms_configured: Option<u32>,
     /// Whether every client can read the metrics.
     pub(crate) metrics_open: bool,
     /// Whether requests need a token.
@@ -136,7 +134,6 @@ impl Default for CommonSettings {
     fn default() -> Self {
         Self {
             registrations: RegistrationLimits::DEFAULT,
-            ttl_ms_configured: None,
             metrics_open: false,
             auth: false,
             insecure: false,

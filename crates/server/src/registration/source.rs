@@ -22,8 +22,8 @@ use rollcall_node::checks::{
 use rollcall_node::{Caller, Error, Node};
 use rollcall_registry::health::checks::SOURCE_CHECK;
 use rollcall_registry::{
-    Instance, KeySource, Kind, Metadata, PackedRegistration, Refusal, Registered, Registration, ServiceName,
-    url_without_secrets,
+    Instance, KeySource, Kind, Metadata, PackedRegistration, REAP_AFTER_MS, Refusal, Registered, Registration,
+    ServiceName, url_without_secrets,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -34,9 +34,6 @@ use super::terms::Terms;
 use super::{RegistrationLimits, distinct, json_text, local_card, metadata_in, tools};
 use crate::http::Failure;
 use crate::limits::CARD_BYTES_MAX;
-
-/// Such an agent does not know the registry, so nothing would register it again. Three days outlast a weekend.
-pub(crate) const REAP_AFTER_MS: u32 = 3 * 86_400_000;
 
 /// Only the caller's own timeout limits the first read.
 const TIMEOUT: Duration = Duration::MAX;

@@ -3,7 +3,8 @@
 use rollcall_api as api;
 use rollcall_registry::registration::{Capability, Extras, JsonText};
 use rollcall_registry::{
-    Coordinates, InstanceId, Kind, Metadata, MetadataValue, Protocol, Registration, ServiceName, Visibility,
+    Coordinates, InstanceId, Kind, Metadata, MetadataValue, Protocol, REAP_AFTER_MS, Registration, ServiceName,
+    Visibility,
 };
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -20,6 +21,7 @@ pub(crate) fn to_registry(
     let kind = request.kind.map_or(Kind::Service, kind_in);
     let protocol = request.protocol.map_or_else(|| protocol_of_url(&request.url), protocol_in);
     let locality = request.locality.unwrap_or_default();
+    let is_renewed = request.health_check.as_ref().is_some_and(|check| check.renews == Some(true));
     Registration {
         id: id.unwrap_or_else(new_id),
         name: ServiceName::parse(&request.name).expect("a parsed request has a valid name"),
@@ -28,7 +30,7 @@ pub(crate) fn to_registry(
         visibility: request.visibility.map_or(Visibility::DEFAULT, visibility_in),
         weight: request.weight.unwrap_or(1),
         ttl_ms: request.ttl_ms.unwrap_or(limits.ttl_ms_default),
-        reap_after_ms: request.reap_after_ms.unwrap_or(0),
+        reap_after_ms: request.reap_after_ms.unwrap_or(if is_renewed { REAP_AFTER_MS } else { 0 }),
         url: request.url.into(),
         version: request.version.map(Into::into),
         owner: request.owner.map(Into::into),

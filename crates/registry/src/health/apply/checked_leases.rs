@@ -61,7 +61,7 @@ impl State {
     fn has_failed(&self, instance: &Instance) -> bool {
         let is_silent = self.tables.silences.contains_key(&CheckKey::of(instance, UNNAMED_CHECK));
         let has_bad_result =
-            instance.rare.checks().unnamed().is_some_and(|it| instance.is_renewed_by(it.state) != Some(true));
+            instance.rare.checks().unnamed().is_some_and(|it| self.renews_lease(instance, it.state) != Some(true));
         (is_silent || has_bad_result) && !self.has_checks_off(&instance.tenant)
     }
 }

@@ -99,7 +99,7 @@ impl State {
         let mut check = before.unnamed_check();
         check.set(state, "", self.wall);
         let rare = before.rare.with_checks(|checks| checks.set_unnamed(Some(check)));
-        if self.is_parked(&before) && before.is_renewed_by(state) == Some(true) {
+        if self.is_parked(&before) && self.renews_lease(&before, state) == Some(true) {
             // Otherwise an expiry could remove the instance before the renewal of the same check arrives.
             self.report(slot, before.reported_status, rare);
         } else {

@@ -4,6 +4,7 @@
 //! copy at once. Registered instances get or lose theirs by a sweep through the tenant's ids. The command makes the first
 //! step of that, and expiries make the others, so heartbeats never wait for more than one step.
 
+use crate::visibility::Viewer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
@@ -12,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use crate::command::Refusal;
 use crate::digest::DigestFields;
 use crate::health::checks;
-use crate::health::order_filter::{FilterOrder, OrderFilter, hosts_of};
-use crate::health::orders::{Order, OrderTerms, REASON_BYTES_MAX};
+use crate::health::order_filter::{FilterOrder, GuardedOrder, OrderFilter, hosts_of};
+use crate::health::orders::{Order, OrderKind, OrderTerms, REASON_BYTES_MAX};
 use crate::ids::{ServiceName, TenantId};
 use crate::index::property::Property;
 use crate::instance::Instance;
@@ -192,6 +193,30 @@ impl State {
             None => self.wall,
         };
         Ok(self.set_order(key, Some(Order { reason: reason.map(Box::from), since })))
+    }
+
+    pub(crate) fn give_guarded_order(
+        &mut self,
+        tenant: &TenantId,
+        GuardedOrder { filter, reason, services, drained }: &GuardedOrder,
+    ) -> Result<SettingOutcome, Refusal> {
+        // An instance may not show an earlier order yet.
+        let goes_on = |it: &Instance| !filter.matches(it) && self.on_its_machine(it.clone()).serves();
+        let keeps_one = |name: &ServiceName| {
+            self.offered(tenant, name.as_str(), &Viewer::All).slots().iter().any(|slot| goes_on(self.instance(slot)))
+        };
+        if !services.iter().all(keeps_one) {
+            return Err(Refusal::ConditionFailed { current: None });
+        }
+        let Some(drained) = drained else { return self.give_filter_order(tenant, filter, reason.as_deref(), None) };
+        let mut changed = false;
+        for id in drained {
+            match self.give_order(tenant, id, OrderKind::Drain, reason.as_deref(), false) {
+                Err(Refusal::NotRegistered) => {}
+                outcome => changed |= outcome?.changed,
+            }
+        }
+        Ok(SettingOutcome { changed, revision: self.revision })
     }
 
     pub(crate) fn lift_filter_order(&mut self, tenant: &TenantId, filter: &OrderFilter) -> SettingOutcome {

@@ -100,7 +100,7 @@ impl State {
     /// Whether the check that renews the lease fails by the instance's answers. Then the lease is not silent.
     pub(crate) fn lapses_by_answer(&self, instance: &Instance) -> bool {
         self.has_check_rules()
-            && instance.rare.checks().unnamed().is_some_and(|it| instance.is_renewed_by(it.state) == Some(false))
+            && instance.rare.checks().unnamed().is_some_and(|it| self.renews_lease(instance, it.state) == Some(false))
             && !self.tables.silences.contains_key(&CheckKey::of(instance, UNNAMED_CHECK))
     }
 

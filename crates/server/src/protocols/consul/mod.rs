@@ -38,6 +38,7 @@ mod store;
 mod unnamed_checks;
 mod view;
 
+use rollcall_registry::{REAP_AFTER_MS};
 use std::sync::Arc;
 
 use axum::extract::FromRef;
@@ -51,12 +52,6 @@ use crate::settings::{address, settings, word_values};
 #[cfg(any(test, fuzzing))]
 pub use filter::fuzz;
 use registration::Rules;
-
-/// 30 days. Services without a check send no heartbeats.
-const TTL_MS: u32 = 2_592_000_000;
-
-/// Three days. Many clients never register again, so an instance must survive a long weekend without its TTL.
-const REAP_AFTER_MS: u32 = 259_200_000;
 
 /// Whose services and checks the lists below `/v1/agent` have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -77,7 +72,7 @@ settings! {
         /// The datacenter that this node names to Consul's clients.
         consul_datacenter: String = "dc1", "NAME", shared;
         /// The TTL of services that register without a check by the Consul protocol.
-        consul_ttl_ms: u32 = TTL_MS, "MS" in 1..;
+        consul_ttl_ms: u32, "MS" ("they do not expire") in 1..;
         /// How long a service stays registered as critical after its TTL, if it does not set
         /// DeregisterCriticalServiceAfter.
         consul_reap_after_ms: u32 = REAP_AFTER_MS, "MS" in 0..=REAP_AFTER_MS_MAX;

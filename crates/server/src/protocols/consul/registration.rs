@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use rollcall_node::{Address, Host};
 use rollcall_registry::ids::check_name;
 use rollcall_registry::registration::{Capability, Extras};
-use rollcall_registry::{InstanceId, Metadata, MetadataValue, Registration, ServiceName, TenantId};
+use rollcall_registry::{InstanceId, Metadata, MetadataValue, Registration, ServiceName, TenantId, LONG_TTL_MS};
 use serde_json::{Map, Value, json};
 
 use super::body::{Members, has_value, text, with_known_names};
@@ -65,8 +65,8 @@ pub(super) const ADDRESS_RULE: &str = "must be an IP address or a host name, wit
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rules {
     pub(super) limits: RegistrationLimits,
-    /// For services without a check.
-    pub(super) ttl_ms: u32,
+    /// For services without a check. None: they do not expire.
+    pub(super) ttl_ms: Option<u32>,
     pub(super) reap_after_ms: u32,
 }
 
@@ -157,7 +157,7 @@ impl NewService {
             Some(MetadataValue::Text(text)) if name_rule(text).is_ok() => Some(text),
             _ => None,
         };
-        let ttl_ms = checks.iter().filter_map(GivenCheck::ttl_ms).max().unwrap_or(rules.ttl_ms);
+        let ttl_ms = checks.iter().filter_map(GivenCheck::ttl_ms).max().or(rules.ttl_ms).unwrap_or(LONG_TTL_MS);
         Registration {
             protocol: protocol_of_url(url),
             weight: weight.unwrap_or(1),

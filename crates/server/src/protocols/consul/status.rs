@@ -114,10 +114,7 @@ pub(super) fn checks(
     let id = document.map_or(registration.id, |document| &document.id);
     let mut checks = document.map(|document| unnamed_checks::shown(instance, &document.checks)).unwrap_or_default();
     checks.extend(
-        instance
-            .rare
-            .checks()
-            .iter()
+        instance.rare.named_checks().iter()
             .map(|it| Check { id: check_id(it, registration.id).into_owned(), ..Check::named(it) }),
     );
     // The lease and the native API have no checks of their own here, so the first one shows what the others do not.

@@ -73,7 +73,8 @@ impl Consul {
         let node = &self.node;
         let (machine, lifetime, place) = match &service.document.node {
             Some(node) => (node.machine(), LifetimeChoice::Checks, node.name.clone()),
-            None => (by.machine(), LifetimeChoice::LeaseOrChecks, by.address.to_string()),
+            None if self.rules.ttl_ms.is_none() => (by.machine(), LifetimeChoice::Undecided, by.address.to_string()),
+None => (by.machine(), LifetimeChoice::LeaseOrChecks, by.address.to_string()),
         };
         let id = service.id();
         let ids = [

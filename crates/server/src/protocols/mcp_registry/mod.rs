@@ -18,7 +18,7 @@ use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use futures_util::future::join_all;
 use rollcall_node::{Caller, CatalogSource, Load, Node, ReadPoint, pause};
-use rollcall_registry::{ClusterTime, Condition, Filter, Instance, Registration, Status};
+use rollcall_registry::{ClusterTime, Condition, Filter, Instance, Registration, Status, REAP_AFTER_MS};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -278,7 +278,7 @@ fn reap_after_ms(uri: &Uri) -> Result<u32, Failure> {
     let mut params = Params::parse(uri);
     let given = params.number("reap_after_ms", 0, REAP_AFTER_MS_MAX.into()).and_then(|ms| u32::try_from(ms).ok());
     match params.faults.is_empty() {
-        true => Ok(given.unwrap_or(source::REAP_AFTER_MS)),
+        true => Ok(given.unwrap_or(REAP_AFTER_MS)),
         false => Err(Failure::from_faults(params.faults)),
     }
 }

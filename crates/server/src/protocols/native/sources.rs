@@ -9,7 +9,7 @@ use rollcall_api::json::TreeSize;
 use rollcall_api::{Problem, Registered, Registration};
 use rollcall_check::{NamedCheck, ProbeHeaders, take_credentials};
 use rollcall_node::NewRegistration;
-use rollcall_registry::RegisteredStatus;
+use rollcall_registry::{RegisteredStatus, REAP_AFTER_MS};
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 
@@ -212,7 +212,7 @@ fn parse(body: Value, limits: RegistrationLimits) -> Result<ByAddress, Faults> {
     members.entry("name").or_insert(member.into());
     members.insert("url".to_owned(), url.as_str().into());
     let mut request = registration::parse(members.into(), limits)?;
-    request.reap_after_ms.get_or_insert(source::REAP_AFTER_MS);
+    request.reap_after_ms.get_or_insert(REAP_AFTER_MS);
     request.metadata.iter_mut().for_each(Map::sort_keys);
     let recipe = Recipe {
         name: has_name.then(|| request.name.clone()),

@@ -16,7 +16,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use rollcall_api::Problem;
 use rollcall_node::{AnswerKey, Error, Load, NewRegistration, Node, Report};
-use rollcall_registry::{Condition, Filter, Instance, InstanceView, LeaseId, Refusal, Revision, Sort};
+use rollcall_registry::{Condition, Filter, Instance, InstanceView, LeaseId, Refusal, Revision, Sort, LONG_TTL_MS, LifetimeChoice, RegisteredChecks};
 use serde::Serialize;
 use serde_json::json;
 use utoipa::ToSchema;
@@ -25,7 +25,7 @@ use self::card::Card;
 use self::card_view::CardView;
 use self::filter::{CardFields, CardQuery};
 use super::native::health::{self, Health};
-use super::{CommonSettings, ProtocolContext, SettingRules};
+use super::{ProtocolContext, SettingRules};
 use crate::http::{
     Access, ActiveRequest, Endpoint, ErrorBody, Failure, Protocol, RequestCaller, WithoutToken, WriteRefusals,
     body_missing, json as answer, json_text, read_text_body, routes, set_revision_header, with, with_read_headers,
@@ -36,32 +36,22 @@ use crate::settings::settings;
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-protolink-request-id");
 
-/// 30 days. Agents without heartbeats stay listed for a long time, but not for ever.
-const TTL_MS: u32 = 2_592_000_000;
-
 settings! {
     /// Settings for what the contract cannot express.
     pub struct Settings => Config {
         /// The TTL of agents that register by the Protolink protocol, which cannot name one. They send heartbeats only if configured to.
-        protolink_ttl_ms: u32, "MS" (format!("ttl_ms_default where that is set, else {TTL_MS}, 30 days")) in 1..;
+        protolink_ttl_ms: u32, "MS" ("30 days, from an agent's first heartbeat on") in 1..;
     }
 }
 
 impl SettingRules for Config {}
 
-impl Config {
-    /// An operator's default for registrations without a TTL also applies to agents.
-    fn ttl_ms(&self, common: &CommonSettings) -> u32 {
-        self.protolink_ttl_ms.or(common.ttl_ms_configured).unwrap_or(TTL_MS)
-    }
-}
-
 /// The state that the protocol's handlers share.
 #[derive(Clone)]
 struct Protolink {
     node: Node,
-    /// The TTL of every agent.
-    ttl_ms: u32,
+    /// The TTL of every agent. None: an agent does not expire until it has sent a heartbeat.
+    ttl_ms: Option<u32>,
 }
 
 impl FromRef<Protolink> for Node {
@@ -72,7 +62,7 @@ impl FromRef<Protolink> for Node {
 
 pub(crate) fn protocol(config: &Config, context: &mut ProtocolContext<'_>) -> Protocol {
     use Load::{Heartbeat, Read, Write};
-    let protolink = Protolink { node: context.node.clone(), ttl_ms: config.ttl_ms(context.common) };
+    let protolink = Protolink { node: context.node.clone(), ttl_ms: config.protolink_ttl_ms };
     Protocol {
         path_prefixes: &["/agents", "/status"],
         in_namespaces: true,
@@ -139,11 +129,13 @@ async fn register(
 ) -> Result<Response, Failure> {
     let registration = {
         let body = read_text_body(request, CARD_BYTES_MAX, by.deadline()).await?.ok_or_else(body_missing)?;
-        Card::parse(&body.text)?.registration(protolink.ttl_ms)?
+        Card::parse(&body.text)?.registration(protolink.ttl_ms.unwrap_or(LONG_TTL_MS))?
     };
     // The same card again moves the agent to the end of the list, as a changed card does.
     let new = NewRegistration { condition: Condition::NewIncarnation, ..registration.pack().into() };
-    let registered = protolink.node.register(&by, new).await?;
+    let lifetime = if protolink.ttl_ms.is_some() { LifetimeChoice::Lease } else { LifetimeChoice::Undecided };
+    let checks = RegisteredChecks { lifetime, ..RegisteredChecks::default() };
+    let registered = protolink.node.register_with_checks(&by, new, checks).await?;
     Ok(done("agent registered successfully", Some(registered.revision)))
 }
 
@@ -292,23 +284,4 @@ async fn healthz(State(node): State<Node>, Extension(work): Extension<ActiveRequ
     let status = if ready { "ready" } else { "starting" };
     let served = Some(health::served(work.context(), ready));
     Ok(answer(StatusCode::OK, &Health { status, served, checks: Vec::new(), warnings: Vec::new() }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::settings::SettingGroup;
-
-    #[test]
-    fn ttl_defaults_to_30_days_without_operator_settings() {
-        let ttl_ms = |protolink_ttl_ms, ttl_ms_configured| {
-            Config { protolink_ttl_ms }.ttl_ms(&CommonSettings { ttl_ms_configured, ..CommonSettings::default() })
-        };
-        assert_eq!(ttl_ms(None, None), 2_592_000_000);
-        assert_eq!(ttl_ms(None, Some(5_000)), 5_000);
-        assert_eq!(ttl_ms(Some(700), Some(5_000)), 700);
-        let mut faults = Vec::new();
-        Settings { protolink_ttl_ms: Some(0) }.check(&mut |key, message| faults.push(format!("{key}: {message}")));
-        assert_eq!(faults, ["protolink_ttl_ms: must be at least 1"]);
-    }
 }
