@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
-use crate::instance::Instance;
+use crate::instance::{Instance, Phase};
 use crate::service::Status;
 use crate::watch::UpdateType;
 
@@ -25,6 +25,9 @@ pub struct HistoryEntry {
     /// The status before the change. Absent if there was no instance, or if the client could not see it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_status: Option<Status>,
+    /// The phase before the change, if the instance had one and its time was not over.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_phase: Option<Phase>,
     /// The fields of `service` that changed, with their previous values. `null`: the field was absent.
     #[serde(deserialize_with = "crate::json::literal")]
     pub changed: BTreeMap<String, Value>,

@@ -81,6 +81,13 @@ pub struct Instance {
     /// changes.
     #[serde(default, skip_serializing_if = "is_false")]
     pub status_since_or_earlier: bool,
+    /// Present while a start or an orderly stop explains a bad status.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub phase: Option<Phase>,
+    /// When the start counts as failed, unless the instance's checks have passed: RFC 3339. The object does not change at
+    /// that time, so `phase` holds only until then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub phase_ends_at: Option<String>,
     /// The status that the instance reports. Absent if `status` depends on nothing else.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reported_status: Option<Status>,
@@ -154,6 +161,12 @@ impl Instance {
         let capability = self.capabilities.iter().find(|capability| capability["capability_name"] == tool)?;
         capability["performance_metrics"]["annotations"].as_object()
     }
+}
+
+words! {
+    /// What an instance is doing, besides its status.
+    #[non_exhaustive]
+    Phase { Starting = "starting", Stopping = "stopping" }
 }
 
 words! {

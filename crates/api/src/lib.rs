@@ -89,7 +89,7 @@ pub use federation::{
     PropagationResult, ReceivingInfo, RemovePeerResponse, ResyncInfo, SendingInfo, SendingState, TrustRequirements,
 };
 pub use group::{GroupPart, GroupsResponse, ServiceGroup, StatusCounts};
-pub use instance::{CheckState, Instance, InstanceCheck};
+pub use instance::{CheckState, Instance, InstanceCheck, Phase};
 pub use join_token::{
     CreateJoinTokenRequest, CreatedJoinToken, JoinTokenInfo, JoinTokensResponse, RevokeJoinTokenResponse,
 };

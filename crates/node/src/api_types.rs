@@ -2,7 +2,7 @@
 
 use rollcall_api as api;
 use rollcall_registry::{
-    CheckState, GivenOrder, OrderAuthor, OrderFilter, OrderKind, OrderScope, Orders, Status, Verdict,
+    CheckState, GivenOrder, OrderAuthor, OrderFilter, OrderKind, OrderScope, Orders, Phase, Status, Verdict,
 };
 
 use crate::time::rfc3339;
@@ -55,5 +55,12 @@ pub fn to_api_state(state: CheckState) -> api::CheckState {
         CheckState::Critical => api::CheckState::Critical,
         CheckState::Expired => api::CheckState::Expired,
         _ => api::CheckState::Unchecked,
+    }
+}
+
+pub fn to_api_phase(phase: Phase) -> rollcall_api::Phase {
+    match phase {
+        Phase::Starting { .. } => rollcall_api::Phase::Starting,
+        Phase::Stopping => rollcall_api::Phase::Stopping,
     }
 }

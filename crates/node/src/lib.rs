@@ -74,7 +74,7 @@ pub use alerts::{AlertUrlError, Delivery, Problem, Problems, WebhookError};
 pub use answers::{
     Answer, AnswerKey, Counted, NO_MEMORY, Prepared, SharedPage, claim_room, end_entry, is_large, make_room,
 };
-pub use api_types::{to_api_filter, to_api_orders, to_api_state, to_api_status};
+pub use api_types::{to_api_filter, to_api_orders, to_api_phase, to_api_state, to_api_status};
 pub use backups::{BackupConfig, cluster_of_backup};
 pub use caller::{Caller, RequestContext, RequestTrace};
 pub use catalog::{Catalog, CatalogEntry, CatalogKey, CatalogSource};

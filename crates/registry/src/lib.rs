@@ -97,6 +97,7 @@ pub use health::checks::{
 pub use health::lifetime::{LONG_TTL_MS, Lifetime, LifetimeChoice, Presence, REAP_AFTER_MS};
 pub use health::order_filter::{FilterOrder, GuardedOrder, OrderFilter, plain_host};
 pub use health::orders::{GivenOrder, Order, OrderAuthor, OrderEnd, OrderKind, OrderScope, OrderTerms, Orders};
+pub use health::phase::Phase;
 pub use health::protection::{Protection, ProtectionError, ProtectionState, ProtectionStatus};
 pub use health::spec::CheckSpec;
 pub use health::trouble::{Cause, marks};

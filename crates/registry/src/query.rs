@@ -16,6 +16,7 @@ mod selection;
 pub mod selector;
 mod worst;
 
+use crate::health::phase::Phase;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
@@ -91,12 +92,13 @@ pub struct InstanceView {
     pub expires_at: ClusterTime,
     /// None if this node does not know it: for copies of other clusters' instances.
     pub status_since: Option<StatusStart>,
+    pub phase: Option<Phase>,
 }
 
 impl InstanceView {
     /// For an instance that is not read from this registry's own.
     pub fn until(instance: Arc<Instance>, deadline: ClusterTime) -> Self {
-        Self { instance, deadline, expires_at: deadline, status_since: None }
+        Self { instance, deadline, expires_at: deadline, status_since: None, phase: None }
     }
 }
 

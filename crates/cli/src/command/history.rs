@@ -1,16 +1,13 @@
 //! `rollcall history`: past changes of instances, with their causes.
 
-use jiff::{SignedDuration, Timestamp};
-use rollcall_api::{History, HistoryEntry, Status};
+use jiff::Timestamp;
+use rollcall_api::{History, HistoryEntry};
 use rollcall_client::{ChangesQuery, Consistency};
 
 use super::{attempt, client, get};
 use crate::args::{self, Global};
 use crate::failure::Failure;
 use crate::output::{self, Table};
-
-/// The nodes give a new instance this long to pass its checks.
-const START: SignedDuration = SignedDuration::from_secs(60);
 
 pub(super) async fn run(global: &Global, args: args::History) -> Result<(), Failure> {
     let args::History { since, until, id, filters, limit, before_revision, freshness } = args;
@@ -38,16 +35,11 @@ pub(super) async fn run(global: &Global, args: args::History) -> Result<(), Fail
 }
 
 fn status(HistoryEntry { service: instance, update_type, timestamp, .. }: &HistoryEntry) -> String {
-    let time = |text: &str| text.parse::<Timestamp>().ok();
-    let age =
-        time(timestamp).zip(time(&instance.registered_at)).map(|(at, registered)| at.duration_since(registered));
-    let has_never_passed = instance.reported_status == Some(Status::Active)
-        && instance.status_since.as_ref() == Some(&instance.registered_at);
-    match instance.status {
+    match timestamp.parse().ok().and_then(|at| get::phase_at(instance, at)) {
         // The entry has the instance as it was before, and an expired one must not look active.
         _ if update_type.is_gone() => "-".to_owned(),
-        Status::Error if has_never_passed && age.is_some_and(|age| age < START) => "starting".to_owned(),
-        status => status.to_string(),
+        Some(phase) => phase.to_string(),
+        None => instance.status.to_string(),
     }
 }
 

@@ -188,7 +188,7 @@ impl ChangeRecord {
         let view = match (&self.before, update) {
             // The watcher may not be allowed to see the new state.
             (Some(before), UpdateType::Left) => {
-                Cow::Owned(InstanceView { instance: before.clone(), status_since: None, ..self.view })
+                Cow::Owned(InstanceView { instance: before.clone(), status_since: None, phase: None, ..self.view })
             }
             _ => Cow::Borrowed(&self.view),
         };

@@ -12,6 +12,7 @@ pub mod checks;
 pub(crate) mod lifetime;
 pub(crate) mod order_filter;
 pub(crate) mod orders;
+pub(crate) mod phase;
 pub(crate) mod protection;
 pub(crate) mod spec;
 pub(crate) mod stored;

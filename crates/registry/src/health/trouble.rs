@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::health::checks::Verdict;
 use crate::history::{Change, ChangeKind, History};
 use crate::ids::WallTime;
 use crate::instance::Instance;
@@ -30,7 +29,7 @@ const REGISTERED_ERROR_MS: u64 = 45_000;
 pub(crate) const LAST_REPORT_MS: u64 = 10_000;
 
 /// How many versions of an instance to read in search of its start: two reports for each second of it.
-const VERSIONS_MAX: usize = 128;
+pub(super) const VERSIONS_MAX: usize = 128;
 
 /// How an instance has failed. The position of a variant is the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,11 +63,6 @@ impl Instance {
         (self.reported_status == Status::Error).then(|| self.metadata_text(marks::CRASHED)).flatten()
     }
 
-    pub fn is_stopping(&self) -> bool {
-        matches!(self.reported_status, Status::Degraded | Status::Maintenance)
-            && self.metadata_text(marks::STOPPING).is_some()
-    }
-
     /// Whether it is offered, and will stay. So a service is down if its new version crashes while the old one stops.
     pub fn serves(&self) -> bool {
         matches!(self.status(), Status::Active | Status::Degraded) && !self.is_stopping()
@@ -85,19 +79,11 @@ impl Instance {
         }
     }
 
-    fn is_marked_as_starting(&self) -> bool {
-        self.metadata_text(marks::STARTING).is_some()
-    }
-
     /// `rollcall run` registers such an instance once it has waited the minute for its program.
-    fn reports_overdue_start(&self) -> bool {
+    pub(super) fn reports_overdue_start(&self) -> bool {
         self.reported_status == Status::Error
             && self.registration().metadata.get(marks::REASON).is_some()
             && self.metadata_text(marks::COPIED_FROM).is_none()
-    }
-
-    fn has_passed_checks(&self) -> bool {
-        self.rare.checks().worst().is_some_and(|(effect, _)| effect != Verdict::Error)
     }
 }
 
@@ -147,24 +133,6 @@ impl History {
                 (_, Some(before)) if before.reported_status == Status::Error => version = before,
                 (_, Some(before)) if before.lease == version.lease => return None,
                 (registered_at, _) => return Some(later(registered_at, REGISTERED_ERROR_MS)),
-            }
-        }
-        None
-    }
-
-    /// If checks that have never passed are all that is wrong with an instance: until when that is no trouble.
-    fn start_ends_at(&self, instance: &Instance) -> Option<WallTime> {
-        if instance.is_lapsed()
-            || instance.reported_status != Status::Active
-            || instance.rare.checks().worst().is_none()
-        {
-            return None;
-        }
-        let mut version = instance;
-        for _ in 0..VERSIONS_MAX {
-            match self.origin_of(version).filter(|_| !version.has_passed_checks())? {
-                (_, Some(before)) if before.lease == instance.lease => version = before,
-                (registered_at, _) => return Some(later(registered_at, START_MS_MAX)),
             }
         }
         None

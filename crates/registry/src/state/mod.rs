@@ -437,7 +437,8 @@ impl State {
     pub(crate) fn view(&self, slot: Slot) -> InstanceView {
         let entry = self.entry(slot);
         let (expires_at, status_since) = (self.expires_at(entry), Some(self.status_start(slot)));
-        InstanceView { instance: entry.instance.clone(), deadline: entry.deadline, expires_at, status_since }
+        let phase = self.history.phase_of(&entry.instance);
+        InstanceView { instance: entry.instance.clone(), deadline: entry.deadline, expires_at, status_since, phase }
     }
 
     /// An instance as it was at an earlier revision. The deadline is 0 if its lease is no longer current.
@@ -446,7 +447,13 @@ impl State {
         let current = entry.filter(|entry| entry.instance.lease == instance.lease);
         let [deadline, expires_at] = current.map_or([ClusterTime(0); 2], |it| [it.deadline, self.expires_at(it)]);
         let status_since = Some(self.status_start_of_past(instance));
-        InstanceView { instance: instance.clone(), deadline, expires_at, status_since }
+        InstanceView {
+            instance: instance.clone(),
+            deadline,
+            expires_at,
+            status_since,
+            phase: self.history.phase_of(instance),
+        }
     }
 
     /// Returns the copy of the tenant's name that is already in memory, so that all instances of the tenant share it.

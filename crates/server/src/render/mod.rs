@@ -22,10 +22,10 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use rollcall_api::{FederatedAnswer, FederatedSource, InstanceCheck};
 use rollcall_node::checks::InstanceDetails;
-pub use rollcall_node::{Moment, to_api_state};
+pub use rollcall_node::{Moment, to_api_phase, to_api_state};
 use rollcall_node::{RefreshResult, make_room, pause, rfc3339, to_api_orders};
 use rollcall_registry::{
-    ClusterTime, Epoch, ForeignOrigin as Origin, HeartbeatOutcome, Instance, InstanceId, InstanceView, Page,
+    ClusterTime, Epoch, ForeignOrigin as Origin, HeartbeatOutcome, Instance, InstanceId, InstanceView, Page, Phase,
     Registered, Revision, Score, StatusStart, WallTime,
 };
 use serde::Serialize;
@@ -57,8 +57,8 @@ struct Rendered {
     /// Where the remaining time belongs. The time of the last heartbeat belongs at the end.
     split: u32,
     ttl_ms: u32,
-    /// Views of one revision can differ in this, because the history forgets when a status began.
-    status_since: Option<StatusStart>,
+    /// Views of one revision can differ in these, because the history forgets when a status began.
+    from_history: (Option<StatusStart>, Option<Phase>),
 }
 
 /// Each visible change has its own revision. So within an epoch, a revision identifies one state of one instance.
@@ -115,21 +115,23 @@ impl Renderer {
     fn cached(&self, epoch: Epoch, view: &InstanceView, clock: &mut TimestampWriter) -> Option<Rendered> {
         view.status_since.filter(|_| view.instance.bytes() <= CACHED_BYTES_MAX)?;
         let key = (epoch, view.instance.revision);
-        self.rendered.get(&key).filter(|rendered| rendered.status_since == view.status_since).or_else(|| {
-            let revision = view.instance.revision.0;
-            let slot = &self.seen[revision as usize % SEEN_MAX];
-            let last = slot.load(Ordering::Relaxed);
-            // If two revisions share a slot and are requested in turn, chance lets each of them stay until its next
-            // request.
-            if last != revision && (last == 0 || rand::random()) {
-                slot.store(revision, Ordering::Relaxed);
-            }
-            (last == revision).then(|| {
-                let rendered = Rendered::new(view, clock);
-                self.rendered.insert(key, rendered.clone());
-                rendered
-            })
-        })
+        self.rendered.get(&key).filter(|rendered| rendered.from_history == (view.status_since, view.phase)).or_else(
+            || {
+                let revision = view.instance.revision.0;
+                let slot = &self.seen[revision as usize % SEEN_MAX];
+                let last = slot.load(Ordering::Relaxed);
+                // If two revisions share a slot and are requested in turn, chance lets each of them stay until its next
+                // request.
+                if last != revision && (last == 0 || rand::random()) {
+                    slot.store(revision, Ordering::Relaxed);
+                }
+                (last == revision).then(|| {
+                    let rendered = Rendered::new(view, clock);
+                    self.rendered.insert(key, rendered.clone());
+                    rendered
+                })
+            },
+        )
     }
 }
 
@@ -383,7 +385,12 @@ impl Rendered {
         write_until_remaining_time(&mut json, view, None, clock);
         let split = u32::try_from(json.0.len()).expect("an object is some tens of kilobytes");
         write_until_heartbeat_time(&mut json, instance, clock);
-        Self { text: text.into(), split, ttl_ms: instance.registration.ttl_ms(), status_since: view.status_since }
+        Self {
+            text: text.into(),
+            split,
+            ttl_ms: instance.registration.ttl_ms(),
+            from_history: (view.status_since, view.phase),
+        }
     }
 }
 
@@ -404,6 +411,10 @@ fn write_until_remaining_time(
         json.raw(r#","status_since":""#);
         clock.write(at, json.0);
         json.raw(if or_earlier { r#"","status_since_or_earlier":true"# } else { "\"" });
+    }
+    json.option(r#","phase":"#, view.phase.map(|phase| to_api_phase(phase).as_str()));
+    if let Some(Phase::Starting { until: Some(until) }) = view.phase {
+        json.raw(r#","phase_ends_at":"#).text(&rfc3339(until));
     }
     write_status_parts(json, instance, checks);
     json.raw(r#","lease":{"id":"#).number(instance.lease.0);

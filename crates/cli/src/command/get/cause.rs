@@ -1,8 +1,9 @@
 //! Names what decides the status of an instance, in the order of the rules in `registry/src/health/mod.rs`.
 
+use jiff::Timestamp;
 use rollcall_api::address::has_unusable_address;
-use rollcall_api::stop::{CRASHED, STOPPING};
-use rollcall_api::{Instance, InstanceOrder, OrderAuthor, Status, Verdict, copy_keys};
+use rollcall_api::stop::CRASHED;
+use rollcall_api::{Instance, InstanceOrder, OrderAuthor, Phase, Status, Verdict, copy_keys};
 use rollcall_sync::COPIED_FROM;
 
 use super::checks::{self, Finding};
@@ -29,10 +30,18 @@ pub(super) fn apart_from_lease(instance: &Instance, reported: Status, finding: O
     let check = checks::cause(instance, finding);
     let fails = instance.health.as_ref().is_some_and(|health| health.verdict == Verdict::Error);
     order(instance).or_else(|| match reported {
+        // Its checks fail as soon as it has closed its port.
+        _ if instance.phase == Some(Phase::Stopping) => Some("its program is stopping".to_owned()),
         Status::Active => check.or_else(|| doubt(instance)),
         Status::Degraded if fails => check,
         Status::Degraded | Status::Offline | Status::Maintenance | Status::Error => Some(report(instance, reported)),
     })
+}
+
+/// The phase of an instance, unless its time was over.
+pub(in crate::command) fn phase_at(instance: &Instance, at: Timestamp) -> Option<Phase> {
+    let end = instance.phase_ends_at.as_deref().and_then(|end| end.parse::<Timestamp>().ok());
+    instance.phase.filter(|_| end.is_none_or(|end| at < end))
 }
 
 /// The mark stays if the instance recovers, so the status must confirm it.
@@ -104,8 +113,7 @@ fn report(instance: &Instance, reported: Status) -> String {
         (None, Some(source)) => format!("its source {source}"),
         (None, None) => "the instance".to_owned(),
     };
-    let stop = metadata(instance, STOPPING).map(|_| "its program is stopping");
-    with_detail(&format!("{reporter} reports {reported}"), stop.or(metadata(instance, copy_keys::REASON)))
+    with_detail(&format!("{reporter} reports {reported}"), metadata(instance, copy_keys::REASON))
 }
 
 /// Why an instance is active although nothing shows that it works.

@@ -4,7 +4,7 @@
 //! for a lease and for a check that removes its instance.
 
 use jiff::{SignedDuration, Timestamp};
-use rollcall_api::{HistoryEntry, Instance, Status, UpdateType};
+use rollcall_api::{HistoryEntry, Instance, Phase, Status, UpdateType};
 use rollcall_client::{ChangesQuery, Client, with_sources};
 
 use super::{cause, service, source};
@@ -42,7 +42,12 @@ pub(in crate::command) fn cause_of_change(change: &HistoryEntry) -> Option<Strin
     match change.update_type {
         UpdateType::Expired => cause::crash(instance).or_else(|| Some(expiry(instance, &change.timestamp))),
         UpdateType::Deregistered => {
-            cause::crash(instance).or_else(|| change.principal.as_ref().map(|client| format!("by {client}")))
+            let phase = instance
+                .phase
+                .map(|phase| if phase == Phase::Stopping { "it has stopped" } else { "it did not start" });
+            let by = change.principal.as_ref().map(|client| format!("by {client}"));
+            let parts: Vec<_> = by.into_iter().chain(phase.map(str::to_owned)).collect();
+            cause::crash(instance).or_else(|| (!parts.is_empty()).then(|| parts.join(": ")))
         }
         UpdateType::Left => None,
         _ if instance.status == Status::Offline => Some("its lease expired, or it reported offline".to_owned()),

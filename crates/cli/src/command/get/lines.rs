@@ -2,6 +2,7 @@
 //!
 //! Scripts read them. The longest key decides the column of the values, so a new key may be no longer than `registered`.
 
+use jiff::Timestamp;
 use rollcall_api::{Instance, InstanceOrder};
 
 use super::{Details, cause, checks, source};
@@ -42,6 +43,7 @@ pub(super) fn describe(service: &Instance, details: &Details) -> String {
         ("name", service.name.clone()),
         ("type", service.kind.to_string()),
         ("status", service.status.to_string()),
+        ("phase", cause::phase_at(service, Timestamp::now()).map(|phase| phase.to_string()).unwrap_or_default()),
         ("because", cause::of(service, finding).unwrap_or_default()),
         ("since", since(service).unwrap_or_default()),
         ("no calls", cause::of_no_calls(service).unwrap_or_default()),
@@ -77,12 +79,21 @@ pub(super) fn describe(service: &Instance, details: &Details) -> String {
         ("signed by", service.signature.as_ref().and(service.public_key.clone()).unwrap_or_default()),
         ("tenant", service.tenant.clone()),
         ("lease", format!("{}, {} ms, {} left", lease.id, lease.ttl_ms, seconds(lease.expires_in_ms))),
-        ("renewed by", if checks::renew_lease(service) { "its checks" } else { "" }.to_owned()),
+        ("renewed by", renewed_by(service).to_owned()),
         ("revision", format!("{} (created at {})", service.revision, service.created_revision)),
         ("registered", service.registered_at.clone()),
         ("heartbeat", service.heartbeat.clone()),
     ]);
     output::fields(&pairs.into_iter().filter(|(_, value)| !value.is_empty()).collect::<Vec<_>>())
+}
+
+/// Empty for heartbeats, which is the usual case.
+fn renewed_by(instance: &Instance) -> &'static str {
+    match instance.renewed_by.as_deref() {
+        Some("nothing") => "the cluster: it stays until it is deregistered",
+        _ if checks::renew_lease(instance) => "its checks",
+        _ => "",
+    }
 }
 
 pub(super) fn since(instance: &Instance) -> Option<String> {

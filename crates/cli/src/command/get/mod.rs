@@ -20,6 +20,7 @@ use crate::args::{Get, Global};
 use crate::failure::Failure;
 use crate::output::{self, Format};
 
+pub(super) use cause::phase_at;
 pub(super) use gone::cause_of_change;
 
 /// For the further requests, which run at the same time. In an outage, an operator must not wait for them.

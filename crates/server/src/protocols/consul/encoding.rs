@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use rollcall_node::{Host, pause};
-use rollcall_registry::{Instance, InstanceView, Machine};
+use rollcall_registry::{Instance, InstanceView, Machine, Status};
 
 use super::agent::{Kinship, kinship};
 use super::document::EXTERNAL_MACHINE;
@@ -82,7 +82,11 @@ impl ListEncoding<'_> {
 
     /// None if the list shows nothing of the instance.
     pub(super) fn shown<'i>(&self, instance: &'i Instance) -> Option<ServiceView<'i>> {
-        let named = ServiceView::new(instance)?.named(&self.selection.naming);
+        self.selected(ServiceView::new(instance)?)
+    }
+
+    fn selected<'i>(&self, service: ServiceView<'i>) -> Option<ServiceView<'i>> {
+        let named = service.named(&self.selection.naming);
         let tagged = named.filter(|service| self.selection.has(service));
         tagged.filter(|service| match self.selection.form {
             Form::Checks | Form::ChecksById => self.checks(service).next().is_some(),
@@ -120,8 +124,13 @@ impl ListEncoding<'_> {
         for machine in own {
             self.write_machine(&mut JsonWriter(list.text()), &mut keys, &machine);
         }
-        for view in found {
-            if let Some(service) = self.shown(&view.instance) {
+        let with_active = self.stopping_beside_active(&found).await;
+        for view in &found {
+            let service = ServiceView::new(&view.instance).map(|service| {
+                let is_needless = view.instance.is_serving_its_pause() && with_active.contains(service.registration.name);
+                if is_needless { service.out_of_service() } else { service }
+            });
+            if let Some(service) = service.and_then(|service| self.selected(service)) {
                 self.write_entries(&mut JsonWriter(list.text()), &mut keys, &service);
             }
             list.end_entry().await?;
@@ -131,6 +140,25 @@ impl ListEncoding<'_> {
             list.end_entry().await?;
         }
         Some(list)
+    }
+
+    /// The services of which the list has a stopping instance and an active one. Consul has no word for a preference, and
+    /// proxies send calls to an instance with a warning until its port closes.
+    async fn stopping_beside_active<'f>(&self, found: &'f [InstanceView]) -> BTreeSet<&'f str> {
+        let stopping = found.iter().map(|view| &view.instance).filter(|instance| instance.is_serving_its_pause());
+        let mut without_active: BTreeSet<_> = stopping.map(|instance| instance.registration().name).collect();
+        let mut with_active = BTreeSet::new();
+        for InstanceView { instance, .. } in found {
+            if without_active.is_empty() {
+                break;
+            }
+            let name = instance.registration().name;
+            if instance.status() == Status::Active && without_active.contains(name) && self.shown(instance).is_some() {
+                with_active.extend(without_active.take(name));
+            }
+            pause().await;
+        }
+        with_active
     }
 
     /// A list of checks has those of a machine once, even if the machine has no service.

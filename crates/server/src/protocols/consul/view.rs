@@ -78,6 +78,12 @@ impl<'a> ServiceView<'a> {
         Some(Self { name: naming.shown(self.registration.name, self.document.is_some())?, ..self })
     }
 
+    /// The view of a stopping instance that callers no longer need.
+    pub(super) fn out_of_service(mut self) -> Self {
+        (self.checks[0].status, self.checks[0].output) = (CheckStatus::Critical, "its program is stopping".to_owned());
+        self
+    }
+
     /// The names by which clients may know the service.
     pub(super) fn names(&self) -> [&str; 2] {
         [&self.name, self.registration.name]

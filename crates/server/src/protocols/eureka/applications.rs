@@ -10,7 +10,6 @@ use rollcall_registry::{InstanceView, Revision, Status};
 use super::document::listed_id;
 use super::render::{ActionType, Entry, instance_tree, shown_application};
 use super::status::EurekaStatus;
-use super::stopping::is_serving_its_pause;
 use super::tree::Format;
 use super::writer::Writer;
 use crate::registration::naming::Naming;
@@ -74,7 +73,7 @@ async fn with_stopping_ones_out_of_service(instances: Instances<'_>) -> Vec<Entr
     let has_active = instances.values().any(|entry| entry.instance.status() == Status::Active);
     let mut entries = Vec::with_capacity(instances.len());
     for mut entry in instances.into_values() {
-        if has_active && is_serving_its_pause(entry.instance) {
+        if has_active && entry.instance.is_serving_its_pause() {
             entry.status = EurekaStatus::OutOfService;
         }
         entries.push(entry);

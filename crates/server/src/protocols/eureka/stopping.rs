@@ -14,11 +14,6 @@ use super::document::listed_id;
 use super::render::application_name;
 use super::status::EurekaStatus;
 
-/// Whether an instance has begun to stop, and still takes calls.
-pub(super) fn is_serving_its_pause(instance: &Instance) -> bool {
-    instance.is_stopping() && instance.status() == Status::Degraded
-}
-
 /// The status of one instance at a revision, or else now. None if the history no longer has that revision.
 pub(super) async fn status_of(
     node: &Node,
@@ -26,7 +21,7 @@ pub(super) async fn status_of(
     instance: &Instance,
     revision: Option<Revision>,
 ) -> Option<EurekaStatus> {
-    if !is_serving_its_pause(instance) {
+    if !instance.is_serving_its_pause() {
         return Some(EurekaStatus::from_instance(instance));
     }
     let registration = instance.registration();
@@ -50,7 +45,7 @@ pub(super) async fn all_at(
 ) -> Option<Vec<(Arc<Instance>, EurekaStatus)>> {
     let lookup = Some(Lookup::LabelKey(rollcall_api::stop::STOPPING.into()));
     let marked = by.search(Filter { lookup, statuses: vec![Status::Degraded], ..Filter::default() });
-    let fits = |instance: &Instance| is_serving_its_pause(instance) && listed_id(instance).is_some();
+    let fits = |instance: &Instance| instance.is_serving_its_pause() && listed_id(instance).is_some();
     let (found, _) = node.find_all_at(by, marked, Some(revision), count_max, fits).await.ok()??;
     let mut by_application = BTreeMap::new();
     let mut stopping = Vec::with_capacity(found.len());

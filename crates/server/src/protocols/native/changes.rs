@@ -6,8 +6,8 @@ use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use rollcall_api::{self as api, ChangeMinutesResponse, History, Problem};
-use rollcall_node::{ChangeMinute, ListedChange, Node, ReadPoint, make_room, pause, rfc3339};
-use rollcall_registry::PrincipalId;
+use rollcall_node::{ChangeMinute, ListedChange, Node, ReadPoint, make_room, pause, rfc3339, to_api_phase};
+use rollcall_registry::{PrincipalId, Phase};
 use serde_json::value::RawValue;
 
 use super::{Native, params};
@@ -19,8 +19,8 @@ use crate::render::{Rendering, object_bytes, page_bytes};
 const PAGE_BYTES_MAX: usize = 16 << 20;
 
 /// The members of a service object that follow from the time or from the change itself.
-const UNCOMPARED: [&str; 7] =
-    ["status_since", "status_since_or_earlier", "lease", "revision", "registered_at", "heartbeat", "removed_at"];
+const UNCOMPARED: [&str; 9] =
+    ["status_since", "status_since_or_earlier", "phase", "phase_ends_at", "lease", "revision", "registered_at", "heartbeat", "removed_at"];
 
 /// List the latest changes
 ///
@@ -137,6 +137,9 @@ fn write_change(rendering: &mut Rendering<'_>, listed: &ListedChange, out: &mut 
     json.raw(r#","timestamp":"#).text(&rfc3339(change.wall));
     let previous_status = change.before.as_ref().map(|before| before.status().as_str());
     json.option(r#","previous_status":"#, previous_status);
+    let is_over = |phase: &Phase| matches!(phase, Phase::Starting { until: Some(end) } if *end <= change.wall);
+    let previous_phase = earlier.as_ref().and_then(|earlier| earlier.phase).filter(|phase| !is_over(phase));
+    json.option(r#","previous_phase":"#, previous_phase.map(|phase| to_api_phase(phase).as_str()));
     json.raw(r#","changed":{"#).items(changed, |json, (name, value)| json.text(name).raw(":").raw(value)).raw("}");
     json.option(r#","principal":"#, principal.as_ref().map(PrincipalId::as_str));
     json.option(r#","reason":"#, reason.as_deref()).raw("}");

@@ -36,7 +36,7 @@ TICK = 1.0
 PAUSE_MIN = 0.05
 PAUSE_MAX = 5.0
 
-VOLATILE = ("lease", "heartbeat", "status_since", "status_since_or_earlier", "removed_at")
+VOLATILE = ("lease", "heartbeat", "status_since", "status_since_or_earlier", "phase", "phase_ends_at", "removed_at")
 """Heartbeats change these members, or nodes know them more or less exactly. They cause no event."""
 
 

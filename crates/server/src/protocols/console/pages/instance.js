@@ -116,7 +116,7 @@ function renewal(service) {
   if (copyOf(service)) return [h("code", "rollcall sync"), " renews it while the source has the instance."];
   if (health_check?.renews) return "The nodes renew it whenever “health_check” passes, so it needs no heartbeats.";
   if (checks.some(({ ttl_ms, machine }) => ttl_ms <= service.lease.ttl_ms && !machine)) return "The reports for its TTL checks renew it.";
-  return renewed_by === "checks" ? null : "Heartbeats renew it, and so does a new registration.";
+  return ["checks", "nothing"].includes(renewed_by) ? null : "Heartbeats renew it, and so does a new registration.";
 }
 
 function lease(service, readAt) {
@@ -126,6 +126,6 @@ function lease(service, readAt) {
   const effect = reap_after_ms ? `The instance is then offline, and the registry removes it ${period(reap_after_ms)} later.` : "The registry then removes the instance.";
   const meter = { role: "meter", "aria-label": "Lease", "aria-valuemin": 0, "aria-valuemax": Math.ceil(ttl_ms / 1000), "aria-valuenow": Math.floor(left / 1000) };
   return section("Lease", `number ${number(id)}`, h("div.lease.note", h("span", h("b", duration(left)), " ", h("span.soft", `left of ${period(ttl_ms)}`)), bar(left / ttl_ms, meter),
-    h("span.soft", !renews ? "The cluster renews it, so it needs no heartbeats. Its checks decide whether the instance stays."
+    h("span.soft", !renews ? `The cluster renews it, so it needs no heartbeats. ${service.renewed_by === "checks" ? "Its checks decide whether the instance stays" : "The instance stays until it is deregistered"}.`
       : [renews, " ", !isCurrent() ? "This node cannot know of the latest renewals." : left ? `Without a renewal it expires ${left < DAY_MS ? `at ${clock(new Date(now() + left))}` : `in ${duration(left)}`}. ${effect}` : "It has expired."])));
 }

@@ -3,7 +3,7 @@
 import { MARKS, address, brief, cause, copyOf, crashOf, differences, failing, finding, h, link, many, moment, ofLock, order, report, some, to } from "./common.js";
 
 /** Members of an instance that follow from its status, which `reason` explains. */
-export const EXPLAINED = "status reported_status operator health suspect status_since status_since_or_earlier removed_at".split(" ");
+export const EXPLAINED = "status reported_status operator health suspect status_since status_since_or_earlier phase phase_ends_at removed_at".split(" ");
 
 export const isRemoval = ({ update_type }) => ["left", "deregistered", "expired"].includes(update_type);
 
@@ -17,9 +17,10 @@ export const levelOf = (change) => (isCrash(change) ? "error" : isRemoval(change
 
 /** "active → error", "updated" … */
 export function happened(change) {
-  const { update_type, previous_status, service, wasSuspect, previousPhase } = change;
+  const { update_type, previous_status, service, wasSuspect, previous_phase } = change;
   if (isCrash(change)) return "crashed";
-  if (hasNewStatus(change)) return `${previousPhase ?? previous_status} → ${service.phase ?? service.status}`;
+  const [before, after] = [previous_phase ?? previous_status, service.phase ?? service.status];
+  if (hasNewStatus(change)) return before === after ? `still ${after}` : `${before} → ${after}`;
   if (update_type === "registered" && service.phase) return `registered, ${service.phase}`;
   if (update_type !== "status_changed") return update_type;
   return service.suspect ? "suspect" : wasSuspect ? "no longer suspect" : `still ${service.phase ?? service.status}`;
@@ -59,7 +60,7 @@ function because(change) {
   const { health, status } = service;
   if (update_type === "expired") return expiry(change);
   if (isCrash(change)) return `its program crashed: ${crashOf(service)}`;
-  if (update_type === "deregistered") return "a client deregistered it";
+  if (update_type === "deregistered") return `${{ starting: "it did not start, and ", stopping: "it has stopped, and " }[service.phase] ?? ""}a client deregistered it`;
   if (update_type === "left") return "you may no longer see it";
   if (update_type === "registered") return cause(service);
   if ("operator" in changed) return orderOf(changed.operator, service.operator, reason);
@@ -77,19 +78,5 @@ function because(change) {
 /** What the page shows of a change. */
 const short = (change) => ({ ...change, service: brief(change.service, Date.parse(change.timestamp)), changed: null, wasSuspect: change.changed?.suspect, why: because(change) });
 
-/** Reads changes, and keeps what the page shows of them. Only an instance's previous change says whether it was starting. */
-export async function readChanges(params, signal) {
-  const answer = await many("api/changes", params, "changes", short, signal);
-  const earlier = new Map();
-  for (const change of answer.changes?.toReversed() ?? []) {
-    const before = earlier.get(change.service.id);
-    if (before && before.status === change.previous_status) change.previousPhase = before.phase;
-    earlier.set(change.service.id, change.service);
-  }
-  return answer;
-}
-
-/** A short list of changes, with links to the instances. */
-export const log = (changes) => h("ol.log", changes.map((change) => h("li", { key: change.revision }, moment(change.timestamp),
-  h("span", h("a", { href: to("instance", { id: change.service.id }), title: change.service.id }, `${change.service.name} at ${address(change.service.url)}`), ` ${happened(change)}`,
-    h("small", [change.why, change.principal && `by ${change.principal}`].filter(Boolean).join(", "))))));
+/** Reads changes, and keeps what the page shows of them. */
+export const readChanges = (params, signal) => many("api/changes", params, "changes", short, signal);

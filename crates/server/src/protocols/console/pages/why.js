@@ -20,20 +20,11 @@ export function decides(service) {
   return said === "degraded" ? "Instance" : health?.verdict === "degraded" ? "Checks" : null;
 }
 
-/** The nodes give a new instance this long to pass its checks. */
-const START_MS_MAX = 60_000;
-
 /** "exit code 1", if the instance's program has crashed. */
 export const crashOf = ({ crash, metadata }) => crash ?? clip(plain(metadata?.["rollcall-crashed"]));
 
 /** "starting" or "stopping", if that explained a bad status at this time. Such an instance needs no attention. */
-export function phaseOf(service, at = now()) {
-  const { status, status_since, registered_at, metadata } = service;
-  if (!["error", "degraded"].includes(status) || crashOf(service)) return null;
-  if (plain(metadata?.["rollcall-stopping"])) return "stopping";
-  const hasNeverPassed = decides(service) === "Checks" && status_since === registered_at;
-  return status === "error" && (plain(metadata?.[MARKS.starting]) || (hasNeverPassed && at - Date.parse(registered_at) < START_MS_MAX)) ? "starting" : null;
-}
+export const phaseOf = ({ phase, phase_ends_at }, at = now()) => (phase && !(at >= Date.parse(phase_ends_at)) ? phase : null);
 
 export const quoted = (text) => `“${text}”`;
 
@@ -72,7 +63,7 @@ const ownReason = ({ note, metadata }) => note ?? plain(metadata?.[MARKS.cause])
 /** "the instance reports error". For a copy, its cluster or its source speaks. */
 export function report(service) {
   if (crashOf(service) && reported(service) === "error") return `its program crashed: ${crashOf(service)}`;
-  if ((service.phase ?? phaseOf(service)) === "stopping") return "its program is stopping";
+  if (service.phase === "stopping") return "its program is stopping";
   const { source, cause = reported(service) === "error" && ownReason(service) } = copyOf(service) ?? {};
   return `${service.origin ? `the cluster ${service.origin}` : source ? `its source ${clip(source)}` : "the instance"} reports ${reported(service)}${cause ? `: ${clip(cause, 400)}` : ""}`;
 }
@@ -88,7 +79,7 @@ export function cause(service) {
   const checks = worst ? finding(worst) : ownFails(service) && `checks report ${issue(service) ?? service.health.verdict}`;
   if (source === "Lease") return `its lease expired${checks ? `, and ${checks}` : service.check?.obstacle ? ", and its check cannot run" : ""}`;
   if (source === "Operators") return order("ordered", maintenance ? "maintenance" : "drain", maintenance ?? drain, service.machine);
-  if (source === "Instance") return report(service);
+  if (source === "Instance" || service.phase === "stopping") return report(service);
   if (source === "Checks") return `${checks}${others.length ? `; ${count(others.length, "other check does", "other checks do")} not pass` : ""}`;
   return service.suspect ? "it fell silent, but protection keeps it registered" : "";
 }
