@@ -70,6 +70,9 @@ pub struct Registration {
     /// Default: 0, or three days if `health_check` renews the lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reap_after_ms: Option<u32>,
+    /// `false`: the instance needs no heartbeats, and stays until it is deregistered. Default: true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires: Option<bool>,
     /// A check without a name, which can renew the lease. Unlike those of `checks`, it does not count until it has a result.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health_check: Option<HealthCheck>,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Method;
-use rollcall_api::{CheckType, HealthCheck};
+use rollcall_api::{CheckType, HealthCheck, NamedCheckRequest, build};
 use rollcall_limiter::Priority;
 use rollcall_registry::{TenantId, Verdict};
 
@@ -15,7 +15,7 @@ use crate::dial::{DialLimits, Dialer};
 use crate::finding::Obstacle;
 use crate::headers::ProbeHeaders;
 use crate::plan::{Plan, TargetError, checked_url, parse, plain_target};
-use crate::probe::{INTERVAL_MS_DEFAULT, Probe, take_credentials};
+use crate::probe::{INTERVAL_MS_DEFAULT, Probe, ProbeMethod, take_credentials};
 use crate::verdict::{Streak, Thresholds};
 
 /// One check, ready to run.
@@ -49,6 +49,36 @@ impl LocalProbe {
 
     pub fn plan(&self) -> &Plan {
         &self.0
+    }
+
+    /// The same request by the nodes, without its times and thresholds. A loopback address means the machine `host`.
+    pub fn for_nodes(&self, host: &str) -> Result<NamedCheckRequest, &'static str> {
+        let Plan { check_type, target, endpoint, options, service, .. } = self.plan();
+        let method = match options.own_request.as_deref().filter(|_| *check_type == CheckType::Http) {
+            Some((_, body)) if !body.is_empty() => return Err("the nodes send no `body`"),
+            Some((method, _)) => method.as_str().parse().map_err(|_| "the nodes send only GET and HEAD")?,
+            None => options.method,
+        };
+        let scheme = match (check_type, target.tls) {
+            (CheckType::Http, tls) => ["http", "https"][usize::from(tls)],
+            (CheckType::Grpc, tls) => ["grpc", "grpcs"][usize::from(tls)],
+            (CheckType::Tcp, tls) => ["tcp", "tls"][usize::from(tls)],
+        };
+        let host = if target.is_local() { host } else { &target.host }.trim_matches(['[', ']']);
+        let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
+        let path = endpoint.as_deref().filter(|_| *check_type == CheckType::Http).unwrap_or_default();
+        let headers = options.headers.to_map();
+        let values = |name| headers.get_all(name).iter().map(|it| String::from_utf8_lossy(it.as_bytes()));
+        let texts = headers.keys().map(|name| (name.to_string(), Vec::from_iter(values(name)).join(", ")));
+        Ok(build!(NamedCheckRequest {
+            url: format!("{scheme}://{host}:{}{path}", target.port),
+            method: (method == ProbeMethod::Head).then(|| "HEAD".to_owned()),
+            headers: (!headers.is_empty()).then(|| texts.collect()),
+            follows_redirects: (options.ignores_redirects && *check_type == CheckType::Http).then_some(false),
+            service: (!service.is_empty()).then(|| service.to_string()),
+            tls_skip_verify: (options.tls_skip_verify && target.tls).then_some(true),
+            tls_server_name: options.tls_server_name.as_deref().filter(|_| target.tls).map(str::to_owned),
+        }))
     }
 }
 

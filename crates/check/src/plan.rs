@@ -120,6 +120,14 @@ pub enum TargetError {
 }
 
 impl Target {
+    /// Whether the host means the machine on which the check runs.
+    pub(crate) fn is_local(&self) -> bool {
+        match self.host.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
+            Ok(ip) => ip.is_loopback() || ip.is_unspecified(),
+            Err(_) => self.host.trim_end_matches('.').eq_ignore_ascii_case("localhost"),
+        }
+    }
+
     pub fn parse(url: &Url, check_type: CheckType) -> Result<Self, TargetError> {
         let host = url.host_str().filter(|host| !host.is_empty()).ok_or(TargetError::NoHost)?;
         let tls = match (check_type, url.scheme()) {

@@ -1,6 +1,5 @@
 //! What the nodes do for one named check. Its results mean what they mean in Consul.
 
-use std::net::IpAddr;
 use std::str::FromStr;
 
 use base64::Engine;
@@ -139,11 +138,7 @@ impl Probe {
 
     /// Lets a loopback host in the URL mean the machine `host`. The server still sees the host of the URL.
     pub fn on_machine(&mut self, host: &str) {
-        let is_local = |target: Target| match target.host.parse::<IpAddr>().map(|ip| ip.to_canonical()) {
-            Ok(ip) => ip.is_loopback() || ip.is_unspecified(),
-            Err(_) => target.host.trim_end_matches('.').eq_ignore_ascii_case("localhost"),
-        };
-        if self.target().is_ok_and(is_local) {
+        if self.target().is_ok_and(|target| target.is_local()) {
             self.machine = Some(host.trim_matches(['[', ']']).to_owned());
         }
     }

@@ -506,7 +506,9 @@ fn sync_exit_code(error: &SyncError) -> ExitCode {
         SyncError::Refused { status, .. } => status_exit_code(*status),
         SyncError::Rollcall { source, .. } => client_exit_code(source),
         SyncError::TokenEnded { .. } => ExitCode::NotAllowed,
-        SyncError::Locked { .. } | SyncError::OtherPlatform { .. } => ExitCode::Conflict,
+        SyncError::Locked { .. } | SyncError::OtherPlatform { .. } | SyncError::OtherDirectory { .. } => {
+            ExitCode::Conflict
+        }
         _ => ExitCode::Error,
     }
 }
@@ -518,6 +520,7 @@ fn sync_next_step(error: &SyncError) -> Option<String> {
             "give Consul a valid token, with --consul-token-file or CONSUL_HTTP_TOKEN"
         }
         SyncError::Unreachable { .. } => "is a Consul agent running there?",
+        SyncError::OtherDirectory { .. } => "name another --source to keep them, or that one to replace them",
         SyncError::Locked { .. } => "stop the other process first",
         SyncError::OtherPlatform { .. } => {
             "choose another --source; if the other one is gone, run this command once with --remove"

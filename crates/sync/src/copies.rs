@@ -84,6 +84,7 @@ impl<'c, F> Copies<'c, F> {
     ) -> Result<Instance, Error> {
         self.check_id(id).await?;
         (registration.id, registration.ttl_ms) = (Some(id.to_owned()), Some(self.ttl_ms));
+        registration.expires = None;
         registration.metadata.get_or_insert_default().insert(COPIED_FROM.to_owned(), self.origin.into());
         if let Some(tags) = &mut registration.tags {
             // A node drops repeated tags before it names the position of one with a secret.
@@ -243,6 +244,6 @@ pub(crate) async fn for_each_instance(
     }
 }
 
-fn is_lost(error: &rollcall_client::Error) -> bool {
+pub(crate) fn is_lost(error: &rollcall_client::Error) -> bool {
     matches!(error.code(), Some("not_found" | "lease_not_found" | "lease_superseded"))
 }

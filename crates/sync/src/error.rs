@@ -51,6 +51,8 @@ pub enum Error {
         "`{origin}` is the name of another cluster, engine, machine or directory ({other}), not of this one ({own})"
     )]
     OtherPlatform { origin: String, other: String, own: String },
+    #[error("the static entries of `{source_name}` have no file and no service in common with this directory")]
+    OtherDirectory { source_name: String },
     #[error("an instance that is no copy from `{origin}` has this id")]
     IdTaken { origin: String },
     /// Names the object or the line of a file that a refused copy is from.
@@ -125,6 +127,7 @@ impl Error {
             | Self::Setup { .. }
             | Self::Broken { .. }
             | Self::OtherPlatform { .. }
+            | Self::OtherDirectory { .. }
             | Self::IdTaken { .. }
             | Self::Original { .. }
             | Self::Text { .. }

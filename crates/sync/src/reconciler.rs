@@ -66,6 +66,9 @@ pub enum Action {
     /// Changes only the status of a copy.
     Status,
     Remove,
+    /// This and the next are for static entries.
+    Add,
+    Change,
 }
 
 impl fmt::Display for Action {
@@ -74,6 +77,8 @@ impl fmt::Display for Action {
             Self::Copy => "copy",
             Self::Status => "status",
             Self::Remove => "remove",
+            Self::Add => "add",
+            Self::Change => "change",
         })
     }
 }

@@ -28,7 +28,8 @@ pub(crate) enum SyncSource {
     /// Register the containers with the label rollcall/register=true, until a signal. DOCKER_HOST names another engine
     /// than this machine's
     Docker(DockerSync),
-    /// Register the services that files define, and run their checks on this machine, until a signal
+    /// Register the services that files define, and run their checks on this machine, until a signal. With --once,
+    /// the nodes run the checks, and the command ends
     Files(FilesSync),
 }
 
@@ -38,7 +39,7 @@ impl SyncSource {
         | Self::Kubernetes(KubernetesSync { mode, .. })
         | Self::Docker(DockerSync { mode, .. })
         | Self::Files(FilesSync { mode, .. })) = self;
-        !mode.dry_run && !mode.remove
+        !mode.dry_run && !mode.remove && !matches!(self, Self::Files(FilesSync { once: true, .. }))
     }
 }
 
@@ -99,7 +100,11 @@ pub(crate) struct FilesSync {
     /// Directory with .json and .hcl files, or one file: registrations, or Consul's definitions of services and checks
     #[arg(value_name = "DIR", value_parser = PATH)]
     pub(crate) directory: PathBuf,
-    /// Name of this machine in ids and marks. Each machine and directory needs its own [default: the host name]
+    /// Make the registry match the files, print the difference, and end. The entries do not expire, and the nodes check them
+    #[arg(long, conflicts_with_all = ["allow_scripts", "keep"])]
+    pub(crate) once: bool,
+    /// Name of this machine in ids and marks. Each machine and directory needs its own [default: the host name; with --once,
+    /// the name of the directory]
     #[arg(long, value_name = "NAME", value_parser = parse_source)]
     pub(crate) source: Option<String>,
     /// Address of services that name none [default: advertise_addr or bind_addr in the files, else the address from

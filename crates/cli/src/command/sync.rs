@@ -6,7 +6,7 @@ use std::path::Path;
 use rollcall_client::Token;
 use rollcall_sync::consul::{self, Connection, Direction, Options};
 use rollcall_sync::docker::Docker;
-use rollcall_sync::files::Files;
+use rollcall_sync::files::{Files, Once};
 use rollcall_sync::kubernetes::Kubernetes;
 use rollcall_sync::platform::{self, Platform};
 use rollcall_sync::{Change, Host, Task, host_name};
@@ -31,18 +31,18 @@ pub(super) async fn run(global: &Global, args: SyncCommand) -> Result<(), Failur
     | SyncSource::Kubernetes(KubernetesSync { mode, keep, .. })
     | SyncSource::Docker(DockerSync { mode, keep, .. })
     | SyncSource::Files(FilesSync { mode, keep, .. })) = *args;
-    let task = task(mode)?;
+    let is_once = matches!(*args, SyncSource::Files(FilesSync { once: true, .. }));
     let follow = async |platform: &mut dyn Platform, source, task| {
         platform::run(&client, platform, &platform::Options { source, keep }, &program, task).await
     };
     let done = match *args {
-        SyncSource::Consul(args) => consul::run(&client, &options(args)?, &program, task).await,
+        SyncSource::Consul(args) => consul::run(&client, &options(args)?, &program, task(mode)?).await,
         SyncSource::Kubernetes(KubernetesSync { source, namespaces, all, kubeconfig, .. }) => {
             let namespaces = namespaces.into_iter().collect();
-            follow(&mut Kubernetes { namespaces, takes_all: all, kubeconfig }, source, task).await
+            follow(&mut Kubernetes { namespaces, takes_all: all, kubeconfig }, source, task(mode)?).await
         }
         SyncSource::Docker(DockerSync { source, network, host_address, all, .. }) => {
-            follow(&mut Docker::new(network, host_address, all), source, task).await
+            follow(&mut Docker::new(network, host_address, all), source, task(mode)?).await
         }
         SyncSource::Files(FilesSync { directory, source, host_address, allow_scripts, script_output, .. }) => {
             let mut files = Files {
@@ -53,12 +53,17 @@ pub(super) async fn run(global: &Global, args: SyncCommand) -> Result<(), Failur
                 runs_checks: !mode.dry_run,
                 client: client.clone(),
             };
-            follow(&mut files, source.unwrap_or_else(host_name), task).await
+            match is_once {
+                true => {
+                    files.apply(&Once { source, is_dry_run: mode.dry_run, removes_all: mode.remove }, &program).await
+                }
+                false => follow(&mut files, source.unwrap_or_else(host_name), task(mode)?).await,
+            }
         }
     };
     done.map_err(|source| Failure::Sync { source })?;
-    if mode.dry_run && !program.has_changes.get() {
-        output::note("all copies are up to date");
+    if (mode.dry_run || is_once) && !program.has_changes.get() {
+        output::note(if is_once { "nothing to change" } else { "all copies are up to date" });
     }
     Ok(())
 }

@@ -161,6 +161,7 @@ fn parse_fields(fields: &mut Fields<'_>, limits: RegistrationLimits) -> Option<R
     let weight = fields.number("weight", 0, WEIGHT_MAX);
     let ttl_ms = fields.number("ttl_ms", limits.ttl_ms_min, limits.ttl_ms_max);
     let reap_after_ms = fields.number("reap_after_ms", 0, REAP_AFTER_MS_MAX);
+    let expires = fields.boolean("expires");
     let lease_ms = ttl_ms.unwrap_or(limits.ttl_ms_default);
     let health_check = fields.open_member("health_check");
     let health_check = health_check.map(|fields| check::health_check(fields, url.as_deref(), lease_ms));
@@ -187,6 +188,7 @@ fn parse_fields(fields: &mut Fields<'_>, limits: RegistrationLimits) -> Option<R
         weight,
         ttl_ms,
         reap_after_ms,
+        expires,
         health_check,
         status,
         signature,

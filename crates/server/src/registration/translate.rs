@@ -3,8 +3,8 @@
 use rollcall_api as api;
 use rollcall_registry::registration::{Capability, Extras, JsonText};
 use rollcall_registry::{
-    Coordinates, InstanceId, Kind, Metadata, MetadataValue, Protocol, REAP_AFTER_MS, Registration, ServiceName,
-    Visibility,
+    Coordinates, InstanceId, Kind, LONG_TTL_MS, Metadata, MetadataValue, Protocol, REAP_AFTER_MS, Registration,
+    ServiceName, Visibility,
 };
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -29,7 +29,11 @@ pub(crate) fn to_registry(
         protocol,
         visibility: request.visibility.map_or(Visibility::DEFAULT, visibility_in),
         weight: request.weight.unwrap_or(1),
-        ttl_ms: request.ttl_ms.unwrap_or(limits.ttl_ms_default),
+        ttl_ms: request.ttl_ms.unwrap_or(if request.expires == Some(false) {
+            LONG_TTL_MS
+        } else {
+            limits.ttl_ms_default
+        }),
         reap_after_ms: request.reap_after_ms.unwrap_or(if is_renewed { REAP_AFTER_MS } else { 0 }),
         url: request.url.into(),
         version: request.version.map(Into::into),

@@ -24,6 +24,7 @@ use super::machine::connect_udp;
 const OUTPUT_BYTES_MAX: usize = 300;
 
 pub(super) struct Check {
+    pub(super) id: Option<String>,
     /// File and line.
     pub(super) place: String,
     pub(super) kind: Kind,

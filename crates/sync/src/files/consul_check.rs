@@ -59,7 +59,7 @@ pub(super) fn parse(object: Object<'_>, place: String) -> Result<Option<Check>, 
         // Consul takes any word.
         _ => Status::Error,
     };
-    Ok(Some(Check { place, kind, first }))
+    Ok(Some(Check { id: object.text("id").ok().flatten(), place, kind, first }))
 }
 
 fn routine(object: Object<'_>, test: Test, timeout: Duration) -> Result<Kind, Fault> {

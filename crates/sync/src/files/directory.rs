@@ -135,6 +135,12 @@ impl<'p> Directory<'p> {
         self.files.values().filter_map(|file| file.good.as_ref()).collect()
     }
 
+    /// The name of each broken file, with the cause.
+    pub(super) fn faults(&self) -> Vec<(String, String)> {
+        let fault = |file: &File| file.fault.clone().or_else(|| file.stray.clone());
+        self.files.iter().filter_map(|(path, file)| Some((name(path), fault(file)?))).collect()
+    }
+
     /// Adds the notes, and what is broken.
     pub(super) fn describe(&self, snapshot: &mut Snapshot) {
         snapshot.gaps.extend(self.fault.clone().map(|fault| (Gap::Unread, fault)));

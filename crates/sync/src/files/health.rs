@@ -48,7 +48,7 @@ impl<'d> Health<'d> {
         own.into_iter().map(|(_, file, check)| (file, check))
     }
 
-    fn checks(&self, service: &'d Service) -> impl Iterator<Item = &'d Check> {
+    pub(super) fn checks(&self, service: &'d Service) -> impl Iterator<Item = &'d Check> {
         service.checks.iter().chain(self.outer_checks(service).map(|(_, check)| check))
     }
 

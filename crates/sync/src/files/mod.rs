@@ -1,7 +1,7 @@
 //! Follows the files that define the services of one machine, and runs their checks there.
 //!
 //! Read in this order: `tree` with `hcl`, `definition` with `native`, `consul` and `consul_check`, `directory` with
-//! `hints`, `check`, `checker`, `health`, `machine`.
+//! `hints`, `check`, `checker`, `health`, `machine`. `once` leaves the checks to the nodes, and ends.
 
 mod check;
 mod checker;
@@ -14,6 +14,7 @@ mod health;
 mod hints;
 mod machine;
 mod native;
+mod once;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -40,6 +41,7 @@ use checker::Checker;
 use definition::{Definitions, Service, Url};
 use directory::Directory;
 use health::{Condition, Health};
+pub use once::Once;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 

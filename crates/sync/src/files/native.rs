@@ -65,7 +65,8 @@ pub(super) fn parse(object: Object<'_>, file: &Definitions) -> Result<Service, F
     let endpoint =
         registration.metadata.as_ref().and_then(|metadata| metadata.get("health_check_endpoint")?.as_str());
     let probe = check.map(|check| LocalProbe::for_health_check(check, &registration.url, endpoint)).transpose();
-    probes.extend(probe.map_err(|error| object.fault("health_check", format!("is impossible: the URL {error}")))?);
+    let probe = probe.map_err(|error| object.fault("health_check", format!("is impossible: the URL {error}")))?;
+    probes.extend(probe.map(|probe| (None, probe)));
     let mut headers = headers.unwrap_or_default();
     if agent.is_none() && !headers.is_empty() {
         return Err(object.fault("headers", "needs `mcp` or `a2a`; a check has its own"));
@@ -74,7 +75,8 @@ pub(super) fn parse(object: Object<'_>, file: &Definitions) -> Result<Service, F
         take_credentials(&mut url, &mut headers).map_err(|error| object.fault("url", error))?;
         registration.url = url.to_string();
     }
-    let check = |probe: LocalProbe| Check {
+    let check = |(id, probe): (_, LocalProbe)| Check {
+        id,
         place: file.place(object),
         kind: Kind::Routine(probe.into()),
         first: Status::Error,
@@ -93,11 +95,13 @@ fn host_and_port(url: &ParsedUrl) -> String {
     format!("{}{}", url.host_str().unwrap_or_default(), port.unwrap_or_default())
 }
 
-fn named_checks(tree: &Tree, url: &str) -> Result<Vec<LocalProbe>, Fault> {
+fn named_checks(tree: &Tree, url: &str) -> Result<Vec<(Option<String>, LocalProbe)>, Fault> {
     let text = |fault: api::Fault| format!("`{}` {}", fault.field, fault.message);
     let checks = Some(tree.to_json()).filter(|value| !value.is_null()).map_or(Ok(Vec::new()), NamedCheck::parse_all);
     let checks = checks.map_err(|faults| tree.fault(Vec::from_iter(faults.into_iter().map(text)).join("; ")))?;
     let plan =
         |check: &NamedCheck| check.probe_at(url)?.plan(check.headers.clone()).map_err(|error| check.fault(error));
-    checks.iter().map(|check| plan(check).map(LocalProbe::from).map_err(|fault| tree.fault(text(fault)))).collect()
+    let with_id =
+        |check: &NamedCheck| Ok((Some(check.id.clone()), plan(check).map_err(|it| tree.fault(text(it)))?.into()));
+    checks.iter().map(with_id).collect()
 }

@@ -12,7 +12,7 @@ mod siblings;
 pub(crate) mod snapshot;
 mod source;
 mod standby;
-mod workload;
+pub(crate) mod workload;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -23,7 +23,7 @@ use crate::plan::Item;
 use crate::state::short;
 
 /// In the metadata: the digest of the registration, and for an agent a hyphen and that of its tools or card.
-const DIGEST: &str = "rollcall-digest";
+pub(crate) const DIGEST: &str = "rollcall-digest";
 
 /// The keys of the [`Details`] in the metadata.
 const DETAILS: [&str; 5] = [copy_keys::MACHINE, copy_keys::POD, copy_keys::REASON, copy_keys::STARTING, CRASHED];
@@ -161,7 +161,7 @@ impl Item for Workload {
     }
 }
 
-fn address(url: &str) -> String {
+pub(crate) fn address(url: &str) -> String {
     match Address::parse(url) {
         Some(Address { host, port: Some(port), .. }) => format!("{host}:{port}"),
         Some(Address { host, .. }) => host.to_string(),

@@ -9,10 +9,7 @@ use rollcall_check::NamedCheck;
 use rollcall_node::{Error, NewRegistration, Node};
 use rollcall_registry::health::checks::CHECK_ID_BYTES_MAX;
 use rollcall_registry::ids::check_name;
-use rollcall_registry::{
-    CheckDefinition, CheckSecret, CheckSource, CheckState, HealthChange, InstanceId, NewCheck, Refusal, Registered,
-    RegisteredChecks, Revision, Subject,
-};
+use rollcall_registry::{CheckDefinition, CheckSecret, CheckSource, CheckState, HealthChange, InstanceId, NewCheck, Refusal, Registered, RegisteredChecks, Revision, Subject, LifetimeChoice};
 
 use super::{params, services};
 use crate::http::{Failure, Faults, Path, PathParam, RequestCaller, WriteRefusals, parse_body, set_revision_header};
@@ -65,8 +62,13 @@ pub(super) async fn register(
     by: &RequestCaller,
     new: NewRegistration,
     checks: Option<Vec<NamedCheck>>,
+    expires: Option<bool>,
 ) -> Result<Registered, Failure> {
-    let Some(checks) = checks else { return Ok(node.register(by, new).await?) };
+    let lifetime = if expires == Some(false) { LifetimeChoice::Checks } else { LifetimeChoice::Lease };
+    if checks.is_none() && lifetime == LifetimeChoice::Lease {
+        return Ok(node.register(by, new).await?);
+    }
+    let (replace, checks) = (checks.is_some(), checks.unwrap_or_default());
     let (url, is_signed) = (new.registration.view().url, new.key.is_some());
     let fault = |check: &NamedCheck| {
         if is_signed && !check.headers.is_empty() {
@@ -80,7 +82,7 @@ pub(super) async fn register(
         return Err(Failure::from_faults(faults));
     }
     let checks = checks.iter().map(to_registry).collect();
-    let checks = RegisteredChecks { checks, replace: true, ..RegisteredChecks::default() };
+    let checks = RegisteredChecks { checks, replace, machine: None, lifetime };
     Ok(node.register_with_checks(by, new, checks).await?)
 }
 

@@ -60,7 +60,7 @@ pub(super) async fn register(
     let parsed = parsed.map_err(|failure| failure.with_context("Registration validation failed"))?;
     let ((mut request, checks), signed) = parsed.ok_or_else(body_missing)?;
     let signed = signed.map(|content| content.verify(&mut request)).transpose()?;
-    let status = request.status.map(translate::status_in);
+    let (status, expires) = (request.status.map(translate::status_in), request.expires);
     let mut registration = registration::to_registry(request, native.limits, new_id);
     if let Some(signed) = &signed {
         registration.extras.set_signed_document(&signed.document);
@@ -73,7 +73,7 @@ pub(super) async fn register(
         key,
         status: status.map(RegisteredStatus::Now),
     };
-    let registered = named_checks::register(node, &by, new, checks).await?;
+    let registered = named_checks::register(node, &by, new, checks, expires).await?;
 
     let text = native.renderer.registered(node, &by, registration, registered, status);
     Ok(registered_response(text, registered))

@@ -138,7 +138,7 @@ async fn register_described(
     if request.signature.is_some() || request.public_key.is_some() {
         return Err(Failure::fault("signature", "cannot cover what the node adds to the registration"));
     }
-    let status = request.status.map(translate::status_in);
+    let (status, expires) = (request.status.map(translate::status_in), request.expires);
     let (is_copy, given_url, limits) = (is_copy(&request), request.url.clone(), *limits);
     let mut registration = registration::to_registry(request, limits, new_id);
     let translation = DESCRIPTIONS.start_by(wait_until, move || {
@@ -155,7 +155,7 @@ async fn register_described(
         }
     }
     let new = NewRegistration { status: status.map(RegisteredStatus::Now), ..registration.clone().into() };
-    let registered = named_checks::register(node, by, new, checks).await.map_err(|failure| {
+    let registered = named_checks::register(node, by, new, checks, expires).await.map_err(|failure| {
         // A write that runs out of time in the queue blames the leader. Here the translation has taken that time.
         let was_too_late = failure.code() == "no_leader" && node.check_leader().is_ok();
         if was_too_late { Failure::overloaded("large registrations in progress") } else { failure }
