@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use rollcall_registry::{Change, Epoch, Filter, Instance, Revision, State, TenantId};
 
+use crate::readers::pause;
+
 /// How many changes a reader takes under one lock. Few, because the node applies no entry meanwhile.
 pub(crate) const READ_CHANGES_MAX: usize = 256;
 
@@ -20,6 +22,18 @@ pub(crate) enum Progress {
     More,
     /// The history has dropped the next change, or another registry has replaced this one. The cursor has not moved.
     Lost,
+}
+
+/// Brings a view up to the revision `needed`, and lets other work run between its steps. A `step` reads the next changes,
+/// and also returns the revision that the view has then. Returns false if the view must be built again.
+pub(crate) async fn catch_up(needed: Revision, mut step: impl FnMut() -> (Progress, Revision)) -> bool {
+    loop {
+        match step() {
+            (Progress::Lost, _) => return false,
+            (Progress::More, reached) if reached < needed => pause().await,
+            (Progress::More | Progress::CaughtUp, _) => return true,
+        }
+    }
 }
 
 impl HistoryCursor {

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use crate::cache::{BoundedCache, Weight};
 use crate::caller::Caller;
 use crate::error::Error;
-use crate::history::{HistoryCursor, Progress, READ_CHANGES_MAX};
+use crate::history::{HistoryCursor, Progress, READ_CHANGES_MAX, catch_up};
 use crate::node::Node;
 use crate::readers::{assert_measured, behind_others, pause};
 use crate::view::View;
@@ -245,18 +245,11 @@ impl Node {
     ) -> Arc<ServiceNames> {
         assert_measured();
         let needed = self.read(by, |view| view.revision());
-        loop {
-            match cached.as_mut().map(|list| (self.read(by, |view| list.read_changes(view)), list.cursor)) {
-                Some((Progress::More, cursor)) if cursor.revision < needed => pause().await,
-                Some((Progress::More | Progress::CaughtUp, _)) => break,
-                Some((Progress::Lost, _)) | None => {
-                    let list = self.read_list(by, cached.as_ref()).await;
-                    *cached = Some(list);
-                    break;
-                }
-            }
+        let step = |list: &mut List| (self.read(by, |view| list.read_changes(view)), list.cursor.revision);
+        if !catch_up(needed, || cached.as_mut().map_or((Progress::Lost, needed), step)).await {
+            *cached = Some(self.read_list(by, cached.as_ref()).await);
         }
-        let list = cached.as_mut().expect("the loop ends with a list");
+        let list = cached.as_mut().expect("a list that was lost is read again");
         if list.names.changed != list.changed {
             list.names = Arc::new(ServiceNames { changed: list.changed, services: list.counts.names() });
         }

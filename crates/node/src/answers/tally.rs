@@ -10,7 +10,7 @@ use tokio::sync::Mutex as AsyncMutex;
 use super::{AnswerKey, Question};
 use crate::cache::Weight;
 use crate::caller::Caller;
-use crate::history::{HistoryCursor, Progress, READ_CHANGES_MAX};
+use crate::history::{HistoryCursor, Progress, READ_CHANGES_MAX, catch_up};
 use crate::node::Node;
 use crate::readers::{assert_measured, behind_others, pause};
 use crate::view::Search;
@@ -108,13 +108,14 @@ impl Node {
         let (search, registry) = (by.search(filter), self.running(by).replica.registry());
         let (shared, needed) = (self.answers().tally(&Question::of(&search), key), registry.read(State::revision));
         let mut cached = behind_others(shared.tally.lock()).await;
-        while let Some(tally) = cached.as_mut() {
-            let progress = registry.read(|state| tally.read_changes(state, &search, classify));
-            shared.weight.set(tally.counts.classes.len());
-            match progress {
-                Progress::More if tally.cursor.revision < needed => pause().await,
-                Progress::More | Progress::CaughtUp => return (tally.counts.by_class.clone(), tally.cursor.revision),
-                Progress::Lost => break,
+        if let Some(tally) = cached.as_mut() {
+            let step = || {
+                let progress = registry.read(|state| tally.read_changes(state, &search, classify));
+                shared.weight.set(tally.counts.classes.len());
+                (progress, tally.cursor.revision)
+            };
+            if catch_up(needed, step).await {
+                return (tally.counts.by_class.clone(), tally.cursor.revision);
             }
         }
         let (epoch, mut counts) = (registry.read(State::epoch), Counts::default());

@@ -47,7 +47,7 @@ pub(super) struct Index {
     ranked_by: u64,
     pub(super) cursor: HistoryCursor,
     /// The revision of the first members. The cursor begins earlier, to learn when each entry changed.
-    scanned_at: Revision,
+    pub(super) scanned_at: Revision,
     pub(super) entries: BTreeMap<CatalogKey, Members>,
     changes_since_pruning: usize,
     pub(super) used_at: Instant,
@@ -104,11 +104,6 @@ impl Index {
 
     pub(super) fn oldest_known(&self, state: &State) -> Revision {
         state.history_of(&self.query.tenant).oldest_known()
-    }
-
-    /// Whether the members are those of the cursor's revision, which is at least this one.
-    pub(super) fn has_reached(&self, revision: Revision) -> bool {
-        self.cursor.revision >= revision.max(self.scanned_at)
     }
 
     fn note(&mut self, state: &State, change: &Change<'_>) {

@@ -10,7 +10,7 @@ use super::CatalogSource;
 use super::index::{Index, READ_MAX};
 use crate::cache::BoundedCache;
 use crate::caller::Caller;
-use crate::history::{HistoryCursor, Progress};
+use crate::history::{HistoryCursor, catch_up};
 use crate::node::Node;
 use crate::readers::{Share, WorkKind, behind_others, pause};
 
@@ -94,14 +94,11 @@ impl Node {
 /// Returns the index's new revision. Drops an index that cannot follow the history.
 async fn update(kept: &mut Option<Index>, replica: &Replica) -> Option<Revision> {
     let (index, registry) = (kept.as_mut()?, replica.registry());
-    let needed = registry.read(State::revision);
-    while registry.read(|state| index.advance(state)) != Progress::Lost {
-        if index.has_reached(needed) {
-            index.prune(registry.read(|state| index.oldest_known(state)));
-            return Some(index.cursor.revision);
-        }
-        pause().await;
+    let needed = registry.read(State::revision).max(index.scanned_at);
+    if !catch_up(needed, || (registry.read(|state| index.advance(state)), index.cursor.revision)).await {
+        *kept = None;
+        return None;
     }
-    *kept = None;
-    None
+    index.prune(registry.read(|state| index.oldest_known(state)));
+    Some(index.cursor.revision)
 }

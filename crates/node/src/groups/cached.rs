@@ -11,7 +11,7 @@ use tokio::sync::Mutex as AsyncMutex;
 use super::counts::{MatchingSides, Services};
 use super::minutes::{ChangeMinutes, count_minutes};
 use crate::cache::{BoundedCache, Weight};
-use crate::history::{HistoryCursor, Progress, READ_CHANGES_MAX};
+use crate::history::{HistoryCursor, Progress, READ_CHANGES_MAX, catch_up};
 use crate::read::{FIRST_PAGE_MAX, Reader};
 use crate::readers::{assert_measured, behind_others, pause};
 use crate::view::Search;
@@ -90,8 +90,8 @@ impl Cached {
         size
     }
 
-    /// Reads the next changes. It has caught up once it has all up to `needed`.
-    fn step(&mut self, reader: &impl Reader, search: &Search, needed: Revision) -> Progress {
+    /// Reads the next changes.
+    fn step(&mut self, reader: &impl Reader, search: &Search, needed: Revision) -> (Progress, Revision) {
         if self.current.revision < needed {
             // Copies the list of services if an earlier revision shares it. A long one would hold up writes.
             let _ = Arc::make_mut(&mut self.current.services);
@@ -110,7 +110,7 @@ impl Cached {
         };
         let progress = reader.read(|state| cursor.advance_for(state, search.tenant(), READ_CHANGES_MAX, count));
         *revision = cursor.revision;
-        if progress == Progress::More && *revision >= needed { Progress::CaughtUp } else { progress }
+        (progress, cursor.revision)
     }
 }
 
@@ -149,18 +149,12 @@ impl CachedServices {
         needed: Revision,
     ) -> &'k mut Cached {
         assert_measured();
-        loop {
-            match cached.as_mut().map_or(Progress::Lost, |cached| cached.step(reader, &self.search, needed)) {
-                Progress::CaughtUp => break,
-                Progress::More => pause().await,
-                Progress::Lost => {
-                    let (epoch, current) = count_all(reader, &self.search).await;
-                    *cached = Some(Cached { epoch, current, earlier: VecDeque::new(), minutes: None });
-                    break;
-                }
-            }
+        let step = |cached: &mut Cached| cached.step(reader, &self.search, needed);
+        if !catch_up(needed, || cached.as_mut().map_or((Progress::Lost, needed), step)).await {
+            let (epoch, current) = count_all(reader, &self.search).await;
+            *cached = Some(Cached { epoch, current, earlier: VecDeque::new(), minutes: None });
         }
-        cached.as_mut().expect("the loop ends with counts")
+        cached.as_mut().expect("counts that were lost are made again")
     }
 
     /// Drops the counts if there is no room for so many. The next caller counts again.

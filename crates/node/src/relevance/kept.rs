@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rollcall_registry::{Revision, State, TenantId};
+use rollcall_registry::{Change, Revision, State, TenantId};
 use rollcall_replica::Replica;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -15,7 +15,7 @@ use super::index::Index;
 use super::room::Room;
 use crate::caller::Caller;
 use crate::error::Error;
-use crate::history::{HistoryCursor, Progress, READ_CHANGES_MAX};
+use crate::history::{HistoryCursor, READ_CHANGES_MAX, catch_up};
 use crate::node::Node;
 use crate::read::Reader;
 use crate::readers::{Share, WorkKind, behind_others, pause, step_aside};
@@ -154,14 +154,12 @@ impl Keeper {
     /// The tenants with new changes, or all if the history does not tell.
     async fn read_history(&mut self) -> BTreeSet<TenantId> {
         let (mut tenants, needed) = (BTreeSet::new(), self.replica.read(State::revision));
-        while let Some((_, cursor)) = &mut self.read {
-            let progress = self.replica.read(|state| {
-                cursor.advance(state, READ_CHANGES_MAX, |change| tenants.extend([change.instance().tenant.clone()]))
-            });
-            match progress {
-                Progress::Lost => break,
-                Progress::More if cursor.revision < needed => pause().await,
-                Progress::More | Progress::CaughtUp => return tenants,
+        if let Some((_, cursor)) = &mut self.read {
+            let mut note = |change: &Change<'_>| tenants.extend([change.instance().tenant.clone()]);
+            let step =
+                || (self.replica.read(|state| cursor.advance(state, READ_CHANGES_MAX, &mut note)), cursor.revision);
+            if catch_up(needed, step).await {
+                return tenants;
             }
         }
         let (end, mut all) = (self.replica.read(HistoryCursor::at_end), BTreeSet::new());
