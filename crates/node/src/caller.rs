@@ -10,9 +10,9 @@ use rollcall_replica::BatchTimings;
 use tokio::time::Instant;
 
 use crate::access::{Identity, Load, Principal, RequiredReach};
-use crate::answers::Reservation;
 use crate::error::Error;
-use crate::view::Search;
+use crate::read::answers::Reservation;
+use crate::read::view::Search;
 
 /// A request's id in logs, the timings of its last write, and the memory for its response. Cheap to clone.
 #[derive(Clone, Debug)]

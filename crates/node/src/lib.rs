@@ -14,53 +14,24 @@
 //!
 //! The node also works without requests: it checks instances and its own environment, sends alerts, and makes backups.
 //!
-//! Read in this order: `error`, `access`, `caller`, `node`, `view` and `pick`, `read`, [`relevance`], `changes`,
-//! `history` and `cache`, `groups` and `service_names`, `write` and `leases`, `audit`, `quotas`, `tenancy` and `tenants`,
-//! `watch`, `answers`, `scopes`. Then `checks`, `alerts`, `members`, `clusters` (for the protocol between clusters), `backups`,
-//! `down`, `hosts` and `filter_orders`, `embeddings`, `environment`, `hangs` and `metrics`.
+//! Read in this order: `error`, `access`, `caller` and `node`. Each of the four folders has one job:
+//!
+//! - `read`: first `view` and `pick`, then `history` with the views that follow it, `answers`, and [`watch`].
+//! - `write`: the commands of clients, with `scopes` and [`audit`].
+//! - `admin`: what operators manage.
+//! - `background`: [`checks`], `alerts` and [`metrics`].
 
 mod access;
-mod alerts;
-mod answers;
+mod admin;
 mod api_types;
-pub mod audit;
-mod backups;
-mod cache;
+mod background;
 mod caller;
-mod catalog;
-mod changes;
-pub mod checks;
-mod clusters;
-mod down;
-mod embeddings;
-mod environment;
 mod error;
-mod filter_orders;
-mod groups;
-mod hangs;
-mod health;
-mod history;
-pub mod hosts;
-mod leases;
 mod limits;
-mod member_list;
-mod members;
-pub mod metrics;
-mod name_parts;
 mod node;
-mod pick;
-mod quotas;
 mod read;
-mod readers;
-pub mod relevance;
-mod scopes;
 mod secret;
-mod service_names;
-mod tenancy;
-mod tenants;
 mod time;
-mod view;
-pub mod watch;
 mod write;
 
 use rollcall_api::address;
@@ -70,34 +41,37 @@ pub use access::{
     SetError, ShowToken, TOKEN_PREFIX, TokenTerms, bearer, generate_token, issuer_faults, rule_faults, single_header,
 };
 pub use address::{Address, Host};
-pub use alerts::{AlertUrlError, Delivery, Problem, Problems, WebhookError};
-pub use answers::{
+pub use admin::backups::{BackupConfig, cluster_of_backup};
+pub use admin::clusters::{Clusters, PeerTermsId, PeerUsage, Refresh, RefreshResult, mark_refreshed};
+pub use admin::member_list::short_cluster_id;
+pub use admin::members::MemberHealth;
+pub use admin::tenants::{TenantOverview, TenantPage, Trouble};
+pub use api_types::{to_api_filter, to_api_orders, to_api_phase, to_api_state, to_api_status};
+pub use background::alerts::{AlertUrlError, Delivery, Problem, Problems, WebhookError};
+pub use background::{checks, metrics};
+pub use caller::{Caller, RequestContext, RequestTrace};
+pub use error::{Compacted, Error, with_sources};
+pub use limits::SILENCE_MAX;
+pub use node::{Node, NodeConfig};
+pub use read::answers::{
     Answer, AnswerKey, Counted, NO_MEMORY, Prepared, SharedPage, claim_room, end_entry, is_large, make_room,
 };
-pub use api_types::{to_api_filter, to_api_orders, to_api_phase, to_api_state, to_api_status};
-pub use backups::{BackupConfig, cluster_of_backup};
-pub use caller::{Caller, RequestContext, RequestTrace};
-pub use catalog::{Catalog, CatalogEntry, CatalogKey, CatalogSource};
-pub use changes::{ChangeSearch, LatestChanges, ListedChange, RecentChange};
-pub use clusters::{Clusters, PeerTermsId, PeerUsage, Refresh, RefreshResult, mark_refreshed};
-pub use down::{Dismissal, describe_failure};
-pub use embeddings::{EmbeddingsConfig, WordsOnly};
-pub use error::{Compacted, Error, with_sources};
-pub use filter_orders::{Coverage, Neighbour};
-pub use groups::{ChangeMinute, Group, GroupKey, GroupPage, GroupSearch, GroupShare, GroupSort, StatusCounts};
-pub use leases::{HandledLeases, LeaseReport};
-pub use limits::SILENCE_MAX;
-pub use member_list::short_cluster_id;
-pub use members::MemberHealth;
-pub use node::{Node, NodeConfig};
-pub use pick::Choice;
+pub use read::catalog::{Catalog, CatalogEntry, CatalogKey, CatalogSource};
+pub use read::changes::{ChangeSearch, LatestChanges, ListedChange, RecentChange};
+pub use read::down::{Dismissal, describe_failure};
+pub use read::embeddings::{EmbeddingsConfig, WordsOnly};
+pub use read::groups::{ChangeMinute, Group, GroupKey, GroupPage, GroupSearch, GroupShare, GroupSort, StatusCounts};
+pub use read::pick::Choice;
+pub use read::readers::{Share, Urgency, WorkKind, pause};
+pub use read::relevance::{Relevant, Task, TaskResult};
+pub use read::service_names::ServiceNames;
+pub use read::view::{Search, View};
 pub use read::{BackupStream, ReadPoint};
-pub use readers::{Share, Urgency, WorkKind, pause};
-pub use relevance::{Relevant, Task, TaskResult};
-pub use scopes::AliasReader;
+pub use read::{hosts, relevance, watch};
 pub use secret::Secret;
-pub use service_names::ServiceNames;
-pub use tenants::{TenantOverview, TenantPage, Trouble};
 pub use time::{Moment, parse_rfc3339, rfc3339, wall};
-pub use view::{Search, View};
+pub use write::audit;
+pub use write::filter_orders::{Coverage, Neighbour};
+pub use write::leases::{HandledLeases, LeaseReport};
+pub use write::scopes::AliasReader;
 pub use write::{NewRegistration, Renewed, Report, TokenWithSecret};

@@ -7,10 +7,10 @@ use tokio::time::Instant;
 
 use super::principal::IdentityKind;
 use super::{Identity, Load, Need, RequiredReach, forbidden};
+use crate::admin::quotas::RequestKind;
 use crate::caller::{Caller, RequestContext};
 use crate::error::Error;
 use crate::node::{Node, Running};
-use crate::quotas::RequestKind;
 
 impl Node {
     /// Returns the caller's identity if the token has the needed rights. The node reads no token if the endpoint

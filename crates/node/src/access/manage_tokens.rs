@@ -10,7 +10,7 @@ use super::{TOKEN_PREFIX, forbidden};
 use crate::caller::Caller;
 use crate::error::Error;
 use crate::node::Node;
-use crate::scopes::check_covers;
+use crate::write::scopes::check_covers;
 use crate::write::{TokenWithSecret, into_refusal};
 
 #[derive(Clone, Debug)]

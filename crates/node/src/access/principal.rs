@@ -8,7 +8,7 @@ use rollcall_registry::{
 
 use super::need::{Need, RequiredReach};
 use crate::error::Error;
-use crate::scopes::outside;
+use crate::write::scopes::outside;
 
 /// The identity of a caller. Only the [`Node`](crate::Node) creates one.
 #[derive(Clone, Debug)]

@@ -23,8 +23,8 @@ use super::first_token::FirstToken;
 use super::gate::Gate;
 use super::stream_guard::StreamGuards;
 use super::token_use::is_record_due;
-use crate::audit::AuditRecord;
 use crate::node::Node;
+use crate::write::audit::AuditRecord;
 
 /// A file in a node's directory. It asks the node to revoke the administrators of all tenants and to create a new
 /// one. The node then removes it.

@@ -36,7 +36,7 @@ def with_weight(tier: list[Service]) -> list[Service]:
 
 
 def selectable(services: Sequence[Service], any_status: bool) -> list[Service]:
-    """Returns the instances to choose from. The cluster has the same rule (`crates/node/src/pick.rs`)."""
+    """Returns the instances to choose from. The cluster has the same rule (`crates/node/src/read/pick.rs`)."""
     found = tiers(offered(services, any_status), any_status)
     return with_weight(found[0]) if found else []
 
