@@ -168,7 +168,7 @@ async fn checks_go_on_when_prober_and_leader_die() {
     cluster.nodes[follower].kill9();
     (0..AGENTS).for_each(|n| agents.set_status(&id(n), 500));
     let survivors: Vec<usize> = (0..3).filter(|node| *node != follower).collect();
-    wait_for_status(&cluster, &survivors, "degraded").await;
+    wait_for_status(&cluster, &survivors, "error").await;
     let after = probers(&cluster, &survivors).await;
     assert!(before.iter().all(|(n, prober)| *prober == dead || after[n] == *prober), "{before:?} became {after:?}");
     wait_for_renewals(&cluster, leader, killed_at_ms).await;

@@ -79,9 +79,9 @@ async fn every_node_names_the_finding_and_one_without_quorum_what_it_lacks() {
     );
     for node in &cluster.nodes {
         let parts = [
-            "its health check finds it degraded: endpoint: HTTP code 404",
+            "its health check fails: endpoint: HTTP code 404",
             "\nsince ",
-            "health_check: degraded since ",
+            "health_check: error since ",
             "from node rc-",
             "health: passing since ",
             "from node rc-",
@@ -92,7 +92,8 @@ async fn every_node_names_the_finding_and_one_without_quorum_what_it_lacks() {
     user.runs("deregister b");
 
     cluster.nodes[1..].iter().for_each(Node::stop);
-    user.reads("get a", 0, &["finds it degraded", "\nunknown ", "this node has no leader", "only stale nodes"]).await;
+    user.reads("get a", 0, &["health check fails", "\nunknown ", "this node has no leader", "only stale nodes"])
+        .await;
     user.reads("get b", 3, &["it was deregistered at "]).await;
     user.reads("services", 0, &["\nocr "]).await;
 }

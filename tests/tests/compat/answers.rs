@@ -77,6 +77,8 @@ impl Rules {
                     match found.get(name) {
                         // Nodes of 0.6 and before gave every reader the token of an instance.
                         None if at == "auth.token" || at.ends_with(".auth.token") => {}
+                        // Checks that are off no longer take an instance out, so there is nothing to count.
+                        None if name == "taken_out" => {}
                         None => differences.push(format!("{at} is missing")),
                         Some(found) if is_own_card && name == "version" && found == env!("CARGO_PKG_VERSION") => {}
                         Some(found) if self.may_differ(&at, name, expected, found) => {}

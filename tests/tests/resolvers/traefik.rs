@@ -85,3 +85,37 @@ async fn p16_traefik_drops_a_killed_backend_beside_odd_registrations() {
     let _restarted = Backend::start("restarted".to_owned(), 2, back.number()).await;
     is_answered_by(&["living", "restarted"]).await;
 }
+
+/// A replica closes its port only after its pause, so a proxy that has left it by then loses no call.
+#[tokio::test]
+async fn traefik_leaves_a_replica_during_the_pause_of_its_stop() {
+    let Some(traefik) = python_tool("traefik", "traefik") else {
+        return skip("traefik", Missing::Tool("traefik"));
+    };
+    let cluster = Cluster::start(1).await;
+    let (node, api) = (&cluster.nodes[0], &cluster.nodes[0].api);
+    let (front, back) = (Port::reserve(), Port::reserve());
+    let old = Backend::start("old".to_owned(), 1, back.number()).await;
+    let new = Backend::start("new".to_owned(), 2, back.number()).await;
+    let tags = ["traefik.enable=true", "traefik.http.routers.web.rule=Path(`/`)"];
+    for Backend { id, address, .. } in [&old, &new] {
+        let body =
+            json!({"id": id, "name": "web", "url": format!("http://{address}"), "tags": tags, "ttl_ms": 3_600_000});
+        api.post("/api/services/register", &body).await.ok();
+    }
+    let log = cluster.directory().join("traefik.log");
+    let proxy =
+        start(&traefik, &front.address(), &node.client_address(), &["watch=true", "exposedbydefault=false"], &log);
+    // If all replicas stop, they are the best that callers have.
+    for (stopping, answering) in
+        [(None, &["new", "old"][..]), (Some("old"), &["new"]), (Some("new"), &["new", "old"])]
+    {
+        if let Some(id) = stopping {
+            let pause = json!({"status": "degraded", "metadata": {"rollcall-stopping": "true"}});
+            api.post(&format!("/api/services/{id}/heartbeat"), &pause).await.ok();
+        }
+        let expected: BTreeSet<_> = answering.iter().map(|id| (*id).to_owned()).collect();
+        let is_answered = || async { (proxy.backends(REQUESTS).await == expected).then_some(()) };
+        wait_until(&format!("{answering:?} answer all requests"), DEADLINE, is_answered).await;
+    }
+}

@@ -5,7 +5,7 @@ use std::process::Stdio;
 use crate::support::{Running, reserve_address, rollcall, run, wait_until};
 
 #[test]
-fn registered_checks_run_until_an_operator_takes_their_instances_out() {
+fn registered_checks_run_until_an_operator_switches_them_off() {
     let (directory, (address, _reserved)) = (tempfile::tempdir().expect("a directory"), reserve_address());
     let mut serve = rollcall(&["serve", "--bootstrap", "--listen", &address, "--peer-listen", "127.0.0.1:0"]);
     serve.args(["--check-allow", "127.0.0.1", "--data-dir"]).arg(directory.path().join("data"));
@@ -26,9 +26,8 @@ fn registered_checks_run_until_an_operator_takes_their_instances_out() {
     let (code, _, err) = ask(&format!("{register} --check health"));
     assert!(code == Some(2) && err.contains("such as /health"), "{err}");
 
-    for line in ["checks set none", "checks show"] {
-        let (_, out, err) = ask(line);
-        assert!(out.contains("taken out") && out.contains("2 instances"), "{out}{err}");
-    }
-    assert!(!ask("checks reset").1.contains("taken out"));
+    assert_eq!(ask("checks set none").0, Some(0));
+    wait_until("the failure no longer counts", || ask("discover --status active").1.contains("bad"));
+    assert_eq!(ask("checks reset").0, Some(0));
+    wait_until("it counts again", || ask("discover --status error").1.contains("bad"));
 }

@@ -26,6 +26,7 @@ mod sign;
 #[path = "../../../../tests/src/skip.rs"]
 mod skip;
 mod startup;
+mod static_entries;
 mod supervised;
 mod support;
 mod task;

@@ -88,9 +88,9 @@ async fn check_result_is_shown_and_reported_to_watches() {
     let before = body["revision"].as_u64().unwrap();
     let mut events = Events::watch(&node, &format!("?from_revision={before}")).await;
     agent.set(Behavior::Endpoint(500));
-    let body = until_status(&node, "a", "degraded").await;
+    let body = until_status(&node, "a", "error").await;
     assert_eq!(body["revision"], before + 1);
-    assert_eq!(body["health"]["verdict"], "degraded");
+    assert_eq!(body["health"]["verdict"], "error");
     assert_eq!(body["check"]["latest"]["issues"], json!(["endpoint: HTTP code 500"]));
     assert_eq!(body["check"]["latest"]["score"], 0.667);
     assert!(!body.to_string().contains("Some reason"), "{body}");
@@ -108,7 +108,7 @@ async fn check_result_is_shown_and_reported_to_watches() {
     // The node knows the earlier results too.
     let client = Client::builder().endpoint(&node.base).build().expect("a client");
     let known = client.check_history("a", None).await.expect("the results");
-    assert!(known.results.iter().any(|result| result.result == Verdict::Degraded), "{known:?}");
+    assert!(known.results.iter().any(|result| result.result == Verdict::Error), "{known:?}");
     let check = known.check.expect("a node checks the instance");
     assert_eq!((check.prober, check.latest.as_ref()), (1, known.results.first()));
     let missing = node.get("/api/services/b/checks").await;
@@ -137,7 +137,7 @@ async fn failed_check_names_its_cause() {
             latest["issues"] == json!(issues) && latest["score"] == score
         })
         .await;
-        until_status(&node, "a", "degraded").await;
+        until_status(&node, "a", "error").await;
     }
     // The port is closed now.
     drop(agent);
@@ -200,11 +200,11 @@ async fn server_without_health_endpoint_is_healthy_if_it_answers() {
         (None, Behavior::Code(501), "healthy"),
         (None, Behavior::NotHttp, "healthy"),
         (None, elsewhere.clone(), "healthy"),
-        (None, Behavior::Code(500), "degraded"),
-        (None, Behavior::Code(503), "degraded"),
-        // As in Kubernetes, a redirect to another server passes. The node does not follow it.
-        (Some("/h"), elsewhere, "healthy"),
-        (Some("/h"), Behavior::Code(404), "degraded"),
+        (None, Behavior::Code(500), "error"),
+        (None, Behavior::Code(503), "error"),
+        // The node follows no redirect to another server, so that proves nothing about the endpoint.
+        (Some("/h"), elsewhere, "error"),
+        (Some("/h"), Behavior::Code(404), "error"),
     ];
     let mut agents = Vec::new();
     for (n, (path, behavior, _)) in cases.iter().enumerate() {
@@ -299,8 +299,8 @@ async fn flapping_agent_keeps_its_verdict() {
         .await;
     let revision = get_service(&node, "a").await["revision"].clone();
     for round in 0..3 {
-        for (behavior, result) in [(Behavior::Code(500), "degraded"), (Behavior::Code(200), "healthy")] {
-            let (requests, is_failing) = (agent.requests().len(), result == "degraded");
+        for (behavior, result) in [(Behavior::Code(500), "error"), (Behavior::Code(200), "healthy")] {
+            let (requests, is_failing) = (agent.requests().len(), result == "error");
             agent.set(behavior);
             node.until(&format!("round {round} finds {result}"), async || {
                 agent.requests().len() > requests
@@ -338,10 +338,12 @@ async fn only_a_passing_check_renews_the_lease() {
     }
     agent.set(Behavior::Code(500));
     for id in ["renewed", "plain"] {
-        node.until("a failing check does not renew the lease", async || {
-            node.get(&format!("/api/services/{id}")).await.status == 404
-        })
-        .await;
+        let body = until_status(&node, id, "offline").await;
+        assert_eq!(body["reap_after_ms"], 3 * 86_400_000);
+    }
+    agent.set(Behavior::Code(200));
+    for id in ["renewed", "plain"] {
+        until_status(&node, id, "active").await;
     }
 }
 
@@ -349,10 +351,10 @@ async fn only_a_passing_check_renews_the_lease() {
 async fn check_does_not_override_maintenance() {
     let (node, agent) = (node().await, Agent::start(Behavior::Code(500)).await);
     register(&node, "a", &agent.url(), quick_check(json!({}))).await;
-    until_status(&node, "a", "degraded").await;
+    until_status(&node, "a", "error").await;
     assert_eq!(answer(node.request(Method::PUT, "/api/services/a/maintenance")).await.status, 200);
     for (behavior, verdict) in
-        [(Behavior::Code(200), "healthy"), (Behavior::Code(503), "degraded"), (Behavior::Code(200), "healthy")]
+        [(Behavior::Code(200), "healthy"), (Behavior::Code(503), "error"), (Behavior::Code(200), "healthy")]
     {
         agent.set(behavior);
         node.until("the verdict changes", async || get_service(&node, "a").await["health"]["verdict"] == verdict)
@@ -380,7 +382,7 @@ async fn operator_chooses_which_instances_are_checked() {
     assert_eq!(answer(registering).await.status, 201);
 
     node.until("the instance that asks is checked", async || {
-        get_service(&node, "named").await["health"]["verdict"] == "degraded"
+        get_service(&node, "named").await["health"]["verdict"] == "error"
     })
     .await;
     assert!(agent.requests().iter().any(|head| head.starts_with("GET /health HTTP")), "{:?}", agent.requests());
@@ -389,7 +391,7 @@ async fn operator_chooses_which_instances_are_checked() {
     let all = put(json!({"scope": "all", "interval_ms": 1_000})).await;
     assert_eq!(all.body, json!({"scope": "all", "interval_ms": 1_000, "default": false, "enabled": true}));
     node.until("all instances are checked", async || {
-        get_service(&node, "silent").await["health"]["verdict"] == "degraded"
+        get_service(&node, "silent").await["health"]["verdict"] == "error"
     })
     .await;
     assert_eq!(get_service(&node, "silent").await["check"]["interval_ms"], 1_000);
@@ -463,13 +465,13 @@ async fn tcp_and_grpc_checks_find_failures() {
         grpc.set(status);
         node.until(issue, async || get_service(&node, "grpc").await["check"]["latest"]["issues"] == json!([issue]))
             .await;
-        assert_eq!(until_status(&node, "grpc", "degraded").await["check"]["latest"]["parts"][0]["score"], 1.0);
+        assert_eq!(until_status(&node, "grpc", "error").await["check"]["latest"]["parts"][0]["score"], 1.0);
     }
     grpc.set(1);
     until_status(&node, "grpc", "active").await;
     // Most servers have no health service. If the check names no service, such a server is healthy.
     register(&node, "bare", &format!("grpc://{}", grpc.address), quick_check(json!({}))).await;
-    for (status, verdict) in [(-12, "healthy"), (2, "degraded"), (-16, "healthy"), (-14, "degraded")] {
+    for (status, verdict) in [(-12, "healthy"), (2, "error"), (-16, "healthy"), (-14, "error")] {
         grpc.set(status);
         node.until(&format!("{status} is {verdict}"), async || {
             get_service(&node, "bare").await["health"]["verdict"] == verdict
@@ -477,7 +479,7 @@ async fn tcp_and_grpc_checks_find_failures() {
         .await;
     }
     drop(tcp);
-    let body = until_status(&node, "tcp", "degraded").await;
+    let body = until_status(&node, "tcp", "error").await;
     assert_eq!(body["check"]["latest"]["issues"], json!(["connectivity: connection refused"]));
 }
 
@@ -527,7 +529,7 @@ async fn check_verifies_the_host_of_a_certificate() {
         get_service(&node, "right").await["health"]["verdict"] == "healthy"
     })
     .await;
-    let body = until_status(&node, "wrong", "degraded").await;
+    let body = until_status(&node, "wrong", "error").await;
     assert_eq!(body["check"]["latest"]["issues"], json!(["connectivity: no secure connection"]));
     // The status stays if the node lacks the authority or a certificate of its own.
     for (id, code) in [("stranger", "no_authority"), ("asking", "no_certificate")] {
@@ -547,7 +549,7 @@ async fn node_with_checks_off_checks_nothing() {
     let settings = Settings { check_allow: allow.clone(), ..Node::founder() };
     let node = Node::serve(dir.path(), settings).await;
     register(&node, "a", &agent.url(), quick_check(json!({}))).await;
-    until_status(&node, "a", "degraded").await;
+    until_status(&node, "a", "error").await;
     node.stop().await.expect("the node stops cleanly");
     let node =
         Node::serve(dir.path(), Settings { checks: Some(Checks::Off), check_allow: allow, ..Node::founder() }).await;
@@ -573,7 +575,7 @@ async fn checks_end_if_the_instance_leaves_or_no_longer_asks_for_them() {
     };
     for id in ["a", "b"] {
         register(&node, id, &agent.url(), quick_check(json!({}))).await;
-        until_status(&node, id, "degraded").await;
+        until_status(&node, id, "error").await;
     }
     until_targets(2).await;
 

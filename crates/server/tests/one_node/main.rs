@@ -46,6 +46,7 @@ mod federation_live;
 mod federation_refusals;
 mod federation_watch;
 mod health;
+mod health_model;
 mod hosts;
 mod http2;
 mod instance_details;

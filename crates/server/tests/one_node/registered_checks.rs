@@ -110,16 +110,13 @@ async fn signature_covers_checks_that_have_no_secrets() {
 }
 
 #[tokio::test]
-async fn instance_registers_while_checks_are_off_and_counts_as_taken_out() {
-    let agent = Agent::start(Behavior::Code(200)).await;
+async fn checks_do_not_count_while_they_are_off() {
+    let agent = Agent::start(Behavior::Code(500)).await;
     let node = Node::start_with(Settings { checks: Some(Checks::Off), ..Node::founder() }).await;
     register(&node, &agent.url(), json!([{"path": "/h"}, {"path": "/r"}])).await;
-    assert_eq!(until_state(&node, "health", "unchecked", "").await, "error");
-    node.register(json!({"name": "plain", "url": agent.url(), "health_check": {}})).await;
-    node.put("/v1/agent/service/register", json!({"Name": "reports", "Check": {"TTL": "1m"}})).await;
-    assert_eq!(node.put("/api/checks", json!({"scope": "none"})).await.body["taken_out"], 1);
-    assert_eq!(node.get("/api/checks").await.body["taken_out"], 1);
-    assert_eq!(node.delete("/api/checks").await.body["taken_out"], Value::Null);
+    let picked = node.get("/api/services/pick?name=web").await;
+    assert_eq!(picked.status, 200, "{picked:?}");
+    assert!(picked.body.to_string().contains("checks are off"), "{picked:?}");
 }
 
 /// Adds a check, and answers it with the head of a body of this length.

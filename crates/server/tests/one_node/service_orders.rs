@@ -63,6 +63,21 @@ async fn last_instances_need_force_also_if_two_orders_come_together() {
 }
 
 #[tokio::test]
+async fn two_drains_at_once_leave_a_service_one_host() {
+    let node = Node::start().await;
+    for round in 0..10 {
+        let [a, b] = ["a", "b"].map(|host| format!("{host}{round}"));
+        for host in [&a, &b] {
+            node.register(json!({"name": format!("web{round}"), "url": format!("http://{host}:80")})).await;
+        }
+        let drain = |host: &str| node.put("/api/orders/drain", json!({"host": host}));
+        let (a, b) = tokio::join!(drain(&a), drain(&b));
+        assert_eq!([a.status.min(b.status), a.status.max(b.status)], [200, 409]);
+        assert_eq!(ids(&node, &format!("name=web{round}&status=active")).await.len(), 1);
+    }
+}
+
+#[tokio::test]
 async fn machine_of_consul_takes_all_instances_at_its_address() {
     let node = Node::start().await;
     let machine = Machine::new(&node, 2);

@@ -221,9 +221,9 @@ fn native_checks_have_their_documented_targets() {
     for (member, check, expected) in [
         ("checks", json!([{"path": "/h"}]), "http 443 tls=true /base/h 1/1"),
         ("checks", json!({"db": {"url": "tcp://a:1", "failures_needed": 2}}), "tcp 1 tls=false  1/2"),
-        ("health_check", json!({}), "tcp 443 tls=false  2/3"),
-        ("health_check", json!({"path": "h"}), "http 443 tls=true /base/h 2/3"),
-        ("health_check", json!({"type": "grpc"}), "grpc 443 tls=true  2/3"),
+        ("health_check", json!({}), "tcp 443 tls=false  1/1"),
+        ("health_check", json!({"path": "h"}), "http 443 tls=true /base/h 1/1"),
+        ("health_check", json!({"type": "grpc"}), "grpc 443 tls=true  1/1"),
         ("health_check", json!({"url": "http://b/h"}), "http 80 tls=false /h 1/1"),
     ] {
         let file = parse("a.json", &json!({"name": "a", "url": "https://a/base", member: check}).to_string());
