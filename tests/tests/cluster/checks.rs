@@ -196,7 +196,7 @@ async fn checks_go_on_when_prober_and_leader_die() {
     for n in AGENTS..ALL {
         wait_until("the lease expires after checks fail", DEADLINE, || async {
             let answer = cluster.nodes[0].api.try_get(&format!("/api/services/{}", id(n))).await.ok()?;
-            (answer.status == 404).then_some(())
+            (answer.body["status"] == "offline").then_some(())
         })
         .await;
     }

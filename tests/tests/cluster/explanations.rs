@@ -105,7 +105,7 @@ async fn reader_sees_the_cause_that_decides() {
     reader.reads("get a", 0, &["the instance reports degraded\n", "health: passing"]).await;
     admin.registers("b", r#"--health-check {"path":"/livez"}"#);
     admin.runs("checks set none");
-    reader.reads("get a", 0, &["the check health has no result: ", "checks are off"]).await;
+    reader.reads("get a", 0, &["the instance reports degraded\n", "health: unchecked", "checks are off"]).await;
     reader.reads("get b", 0, &["\nunknown ", "whether checks are off"]).await;
     admin.runs("heartbeat a --status offline");
     reader.reads("get a", 0, &["the instance reports offline\n"]).await;

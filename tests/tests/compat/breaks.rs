@@ -96,6 +96,48 @@ fn assert_error_names(command: &mut Command, successor: &str) {
     assert!(said.contains(successor), "{command:?} does not name {successor}: {said}");
 }
 
+/// The recorded answers as they are once the upgrade is finished. Instances then get the lifetimes of today, which is a
+/// change with a new revision, and checks that are off no longer count. Their ids, leases and checks stay.
+pub(crate) fn with_todays_health(expected: &Value) -> Value {
+    fn edit(value: &mut Value, has_checks_off: bool) {
+        match value {
+            Value::Array(items) => items.iter_mut().for_each(|item| edit(item, has_checks_off)),
+            Value::Object(members) => {
+                let is = |name: &str, wanted: Value| members.get(name) == Some(&wanted);
+                let renews = members.get("health_check").is_some_and(|check| check["renews"] == true);
+                let stays_longer = renews && is("reap_after_ms", json!(0));
+                let is_hidden = has_checks_off && members.contains_key("checks") && is("status", json!("error"));
+                let is_unchecked = has_checks_off && is("state", json!("unchecked"));
+                if stays_longer || is_hidden || is("ttl_ms", json!(2_592_000_000_u32)) {
+                    members.remove("revision");
+                }
+                members.extend(stays_longer.then(|| ("reap_after_ms".to_owned(), json!(259_200_000))));
+                if is_hidden {
+                    members.retain(|name, _| !["status_since", "health"].contains(&name.as_str()));
+                    members["status"] = json!("active");
+                }
+                // Consul's answers do not show which lease a service has.
+                members.retain(|name, _| name != "ModifyIndex" && !(is_unchecked && name == "since"));
+                members.values_mut().for_each(|member| edit(member, has_checks_off));
+            }
+            _ => {}
+        }
+    }
+    let mut expected = expected.clone();
+    for (list, body) in [("/clusters/trio/answers", "body"), ("/clusters/trio/notes/asked", "answer")] {
+        for request in expected.pointer_mut(list).and_then(Value::as_array_mut).expect("a list") {
+            let tenant = request["tenant"].as_str().unwrap_or_default().to_owned();
+            if request["path"] == "/api/quota" && ["a-checked", "b-checked"].contains(&tenant.as_str()) {
+                // The longer time takes four more bytes.
+                let used = &mut request[body]["used"]["bytes"];
+                *used = json!(used.as_u64().expect("a number") + 4);
+            }
+            edit(&mut request[body], tenant.ends_with("-named-off"));
+        }
+    }
+    expected
+}
+
 /// With `--help` at the end, a command that wrongly accepts the flag does nothing.
 #[test]
 fn removed_flags_name_their_successors() {

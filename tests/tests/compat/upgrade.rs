@@ -56,7 +56,12 @@ async fn p1_p2_p3_p4_p9_recorded_cluster_is_upgraded_node_by_node() {
     cluster.ready().await;
     breaks::create_empty_tenants(&cluster.nodes[0].api, &data.expected["clusters"]["trio"]).await;
     for node in &cluster.nodes {
-        answers::assert_unchanged(&node.api, &data.expected, "trio").await;
+        for tenant in ["a-named-off", "b-named-off", "o-named-off"] {
+            let api = node.api.clone().with_token(token).with_tenant(tenant);
+            let is_offered = || async { api.ids("status=error").await.ok()?.is_empty().then_some(()) };
+            wait_until("checks that are off no longer count", DEADLINE, is_offered).await;
+        }
+        answers::assert_unchanged(&node.api, &breaks::with_todays_health(&data.expected), "trio").await;
     }
     cluster.assert_equal_digests().await;
     let leader = cluster.leader().await;

@@ -80,6 +80,8 @@ struct Cluster {
     /// The share of requests, and of replies, that get lost.
     loss: f64,
     late_ms_max: BTreeMap<TenantId, Ms>,
+    /// Of the checks that renew a lease.
+    failures_needed: u32,
 }
 
 fn tenant(id: &str) -> TenantId {
@@ -104,6 +106,7 @@ impl Cluster {
             fault: None,
             loss: 0.0,
             late_ms_max: BTreeMap::new(),
+            failures_needed: 1,
         }
     }
 
@@ -116,8 +119,8 @@ impl Cluster {
     fn register(&mut self, id: &str, renews: bool, interval_ms: u32, meets: Meets) {
         let (key, ttl_ms) = (InstanceId::parse(id).unwrap(), if renews { 3 * interval_ms } else { 86_400_000 });
         let mut registration = Registration::new(key, ServiceName::parse("web").unwrap(), "http://a", ttl_ms);
-        registration.extras.health_check =
-            renews.then(|| JsonText(r#"{"path":"/h","renews":true,"failures_needed":3}"#.into()));
+        let spec = format!(r#"{{"path":"/h","renews":true,"failures_needed":{}}}"#, self.failures_needed);
+        registration.extras.health_check = renews.then(|| JsonText(spec.into()));
         let command = Command::register(tenant(id), registration.pack(), Condition::None);
         let check = NewCheck {
             definition: definition("c", interval_ms),

@@ -141,8 +141,9 @@ impl Wanted {
             Some(_) | None => Standing::New,
         };
         let (id, version) = (check.id().into(), check.version);
-        // Until the first result, a dead instance may get traffic, and a live one may get none.
-        Self { id, version, plan, standing, is_urgent: standing == Standing::New, incarnation: None }
+        // Its instance gets no traffic until the first result.
+        let is_urgent = standing == Standing::New && !check.is_unnamed();
+        Self { id, version, plan, standing, is_urgent, incarnation: None }
     }
 
     pub(super) fn is_version(&self, check: &CheckId) -> bool {
@@ -203,6 +204,9 @@ pub(super) struct Target {
 impl Target {
     pub(super) fn new(key: Key, wanted: Wanted, now: Ms) -> Self {
         let Wanted { id, version, plan, standing, is_urgent, incarnation } = wanted;
+        // The unnamed checks of older instances keep their times, because an operator can ask for all of them at once.
+        let is_starting = incarnation.is_some_and(|(_, registered_at)| now < registered_at.0 + START_MS_MAX);
+        let is_urgent = is_urgent || standing == Standing::New && is_starting;
         // Spreads the checks over their interval. All nodes choose the same times, so a handover postpones no check.
         // But the passes that admit an instance must be whole intervals apart.
         let phase = if is_urgent && plan.needed.passes > 1 { now } else { hash(1, &key.0, key.1.name()) };

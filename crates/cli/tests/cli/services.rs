@@ -125,13 +125,8 @@ fn host_reaches_the_node_and_an_old_node_is_named() {
 
 #[test]
 fn history_tells_a_start_from_a_failure() {
-    let (mut instance, registered_at) = (service("web-1"), "2026-01-02T00:00:00Z");
-    for (member, value) in [
-        ("status", "error"),
-        ("reported_status", "active"),
-        ("registered_at", registered_at),
-        ("status_since", registered_at),
-    ] {
+    let mut instance = service("web-1");
+    for (member, value) in [("status", "error"), ("phase", "starting"), ("phase_ends_at", "2026-01-02T00:01:00Z")] {
         instance[member] = json!(value);
     }
     for (at, status) in [("2026-01-02T00:00:01Z", " starting "), ("2026-01-02T00:01:01Z", " error ")] {

@@ -244,7 +244,9 @@ pub(crate) fn command(random: &mut Random, revision: Revision, now: ClusterTime,
         1 => command.with_status(RegisteredStatus::IfNew(random.pick(Status::ALL))),
         _ => command,
     };
-    if random.once_in(2) { command } else { command.by(actor(random)) }
+    let sent = if random.once_in(2) { command.clone() } else { command.clone().by(actor(random)) };
+    // Only nodes send the results of checks.
+    if matches!(command, Command::Health { .. }) { command } else { sent }
 }
 
 fn principal(random: &mut Random) -> PrincipalId {

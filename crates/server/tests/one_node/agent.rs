@@ -46,15 +46,19 @@ pub(crate) struct Agent {
 
 impl Agent {
     pub(crate) async fn start(behavior: Behavior) -> Self {
-        Self::serve(behavior, None).await
+        Self::start_at("127.0.0.1", behavior).await
+    }
+
+    pub(crate) async fn start_at(host: &str, behavior: Behavior) -> Self {
+        Self::serve(host, behavior, None).await
     }
 
     pub(crate) async fn start_secured(behavior: Behavior, tls: TlsAcceptor) -> Self {
-        Self::serve(behavior, Some(tls)).await
+        Self::serve("127.0.0.1", behavior, Some(tls)).await
     }
 
-    async fn serve(behavior: Behavior, tls: Option<TlsAcceptor>) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    async fn serve(host: &str, behavior: Behavior, tls: Option<TlsAcceptor>) -> Self {
+        let listener = TcpListener::bind((host, 0)).await.expect("a free port");
         let address = listener.local_addr().expect("an address");
         let (behavior, requests) = (Arc::new(Mutex::new(behavior)), Arc::<Mutex<Vec<String>>>::default());
         let serving = {

@@ -151,7 +151,7 @@ async fn failed_check_names_its_cause() {
 #[tokio::test]
 async fn plain_check_decides_the_status_by_one_answer() {
     let (node, agent) = (node().await, Agent::start(Behavior::Code(200)).await);
-    let elsewhere = Agent::start(Behavior::Code(200)).await;
+    let elsewhere = Agent::start_at("127.0.0.2", Behavior::Code(200)).await;
     // No node could check the URL of this instance.
     let check = json!({"url": format!("{}/ready?deep=1", agent.url()), "interval_ms": 1_000, "timeout_ms": 400});
     register(&node, "a", "urn:web-1", check.clone()).await;
@@ -191,7 +191,7 @@ async fn plain_check_decides_the_status_by_one_answer() {
 
 #[tokio::test]
 async fn server_without_health_endpoint_is_healthy_if_it_answers() {
-    let (node, trap) = (node().await, Agent::start(Behavior::Code(200)).await);
+    let (node, trap) = (node().await, Agent::start_at("127.0.0.2", Behavior::Code(200)).await);
     let elsewhere = Behavior::Redirect(format!("{}/inside", trap.url()));
     let cases = [
         // Without a health endpoint, any response to `HEAD` is healthy, except a 5xx other than 501.

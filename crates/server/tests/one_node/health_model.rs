@@ -46,13 +46,13 @@ async fn consul_states(node: &Node, name: &str) -> Vec<Value> {
     checks.filter(|check| check["ServiceName"] == name).map(|check| check["Status"].clone()).collect()
 }
 
-/// The native status, Consul's, Eureka's, and whether a pick and DNS offer the instance.
+/// The native status, Consul's, and whether Eureka, a pick and DNS offer the instance.
 async fn in_each_protocol(node: &Node, dns: SocketAddr, name: &str) -> Value {
     let eureka = node.request(Method::GET, &format!("/eureka/apps/{name}")).header("accept", "application/json");
     json!([
         get_service(node, name).await["status"],
         consul_states(node, name).await,
-        answer(eureka).await.body["application"]["instance"][0]["status"],
+        answer(eureka).await.body["application"]["instance"][0]["status"] == "UP",
         node.get(&format!("/api/services/pick?name={name}")).await.status == 200,
         !by_udp(dns, &format!("{name}.service.rollcall.internal"), Rtype::A).await.answers.is_empty(),
     ])
@@ -64,8 +64,8 @@ async fn p16_each_spelling_of_a_check_gives_each_failure_one_status_in_every_pro
     let node = Node::start_with(Settings { check_allow, ..settings() }).await;
     let dns = node.dns.expect("the node has a DNS port");
     let (active, degraded) =
-        (json!(["active", ["passing"], "UP", true, true]), json!(["degraded", ["warning"], "UP", true, true]));
-    let error = json!(["error", ["critical"], "DOWN", false, false]);
+        (json!(["active", ["passing"], true, true, true]), json!(["degraded", ["warning"], true, true, true]));
+    let error = json!(["error", ["critical"], false, false, false]);
     let failures = [
         ("code-500", Some(Behavior::Code(500)), &error),
         ("code-404", Some(Behavior::Code(404)), &error),

@@ -126,12 +126,12 @@ async fn headers_reach_only_the_server_of_the_url() {
 }
 
 #[tokio::test]
-async fn p16_check_that_no_longer_runs_does_not_stay_passing() {
+async fn p16_check_that_no_longer_runs_is_not_passing_and_does_not_count() {
     let (node, agent) = (node_with_instance().await, Agent::start(Behavior::Code(200)).await);
     add(&node, "c", HOUR_MS, json!({"url": agent.url()})).await;
     assert_eq!(until_state(&node, "c", "passing", "").await, "active");
     node.put("/api/checks", json!({"scope": "none"})).await;
-    assert_eq!(until_state(&node, "c", "unchecked", "checks are off").await, "error");
+    assert_eq!(until_state(&node, "c", "unchecked", "checks are off").await, "active");
     node.delete("/api/checks").await;
     assert_eq!(until_state(&node, "c", "passing", "").await, "active");
 }

@@ -212,7 +212,7 @@ fn p18_failure_that_cannot_be_repeated_removes_nothing() {
 
 #[test]
 fn confirmations_overlap_until_silence_is_the_verdict() {
-    let mut cluster = Cluster::new(1, &[true; 3]);
+    let mut cluster = Cluster { failures_needed: 3, ..Cluster::new(1, &[true; 3]) };
     let ids = cluster.register_all("a", 6, true, 7_000, QUICK);
     cluster.run(15_000, |_| ());
     cluster.set(&ids, Meets::Silence);
@@ -228,7 +228,7 @@ fn confirmations_overlap_until_silence_is_the_verdict() {
 /// A restarted node has no results, and spreads the first rounds of its share over the interval.
 #[test]
 fn p4_lease_that_checks_renew_ends_within_a_ttl_after_the_verdict() {
-    let mut cluster = Cluster::new(1, &[true; 3]);
+    let mut cluster = Cluster { failures_needed: 3, ..Cluster::new(1, &[true; 3]) };
     let ids = cluster.register_all("a", 60, true, 10_000, QUICK);
     cluster.run(15_000, |_| ());
     cluster.set(&ids, Meets::Silence);
@@ -300,10 +300,10 @@ fn start_ends_after_a_minute_and_begins_again_with_a_new_registration() {
 
 #[test]
 fn rounds_of_a_start_hasten_no_failure() {
-    let mut cluster = Cluster::new(1, &[true; 3]);
-    // These checks need three failures, which are two intervals apart.
+    let mut cluster = Cluster { failures_needed: 3, ..Cluster::new(1, &[true; 3]) };
+    // The first failure comes at once, and the next two are an interval apart.
     let ids = cluster.register_all("a", 20, true, 10_000, Meets::Error);
-    cluster.run(19_000, |it| assert_eq!(it.active(&ids), 20));
-    cluster.run(7_000, |_| ());
+    cluster.run(10_000, |it| assert_eq!(it.active(&ids), 20));
+    cluster.run(16_000, |_| ());
     assert!(cluster.active(&ids) < 20 && cluster.listed(&ids) == 20);
 }

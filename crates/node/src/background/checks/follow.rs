@@ -8,7 +8,7 @@ use std::time::Duration;
 use rollcall_check::ProbeHeaders;
 use rollcall_check::cluster::{Insertion, TARGETS_MAX, Wanted, observe};
 use rollcall_check::plan::Plan;
-use rollcall_registry::{Basis, Check, CheckState, Command, Instance, Subject, TenantChecks, TenantId};
+use rollcall_registry::{Basis, Check, CheckState, Command, FeatureLevel, Instance, Subject, TenantChecks, TenantId};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -43,6 +43,8 @@ struct Progress {
     tenants: Vec<(TenantId, TenantChecks)>,
     /// Whether any node runs checks.
     has_checks_on: bool,
+    /// It decides what a check shows while checks are off.
+    feature_level: FeatureLevel,
     settings_read_at: Instant,
     /// The machines as last read.
     machines: HashSet<(TenantId, Box<str>)>,
@@ -71,6 +73,7 @@ impl Shared {
             probers: Arc::new([]),
             tenants: Vec::new(),
             has_checks_on: true,
+            feature_level: self.replica.feature_level(),
             settings_read_at: Instant::now(),
             machines: HashSet::new(),
             machines_fingerprint: None,
@@ -119,7 +122,10 @@ impl Shared {
             let tenants: Vec<_> = self.replica.registry().read(|state| {
                 state.tenant_settings().all_checks().map(|(tenant, checks)| (tenant.clone(), checks)).collect()
             });
-            let has_checks_on = self.prober.lock().has_checks_on();
+            let (has_checks_on, level) = (self.prober.lock().has_checks_on(), self.replica.feature_level());
+            if std::mem::replace(&mut progress.feature_level, level) != level {
+                (progress.position, progress.machines_fingerprint) = (None, None);
+            }
             if tenants != progress.tenants || has_checks_on != progress.has_checks_on {
                 (progress.tenants, progress.has_checks_on, progress.position) = (tenants, has_checks_on, None);
             }

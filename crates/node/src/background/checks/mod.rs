@@ -194,13 +194,9 @@ impl Shared {
 
     /// The state and the output of a named check while checks are off.
     fn result_while_off(&self) -> (CheckState, &'static str) {
-        match has_finished_upgrade(&self.replica) {
-            true => {
-                (CheckState::NotRun, "the nodes do not run this check: checks are off for the nodes or the tenant")
-            }
-            // This is the only state of the previous release that does not count against an instance.
-            false => (CheckState::Passing, ""),
-        }
+        // The previous release has no state that does not count, so this begins with the end of the upgrade.
+        let state = if has_finished_upgrade(&self.replica) { CheckState::NotRun } else { CheckState::Unchecked };
+        (state, "the nodes do not run this check: checks are off for the nodes or the tenant")
     }
 
     async fn submit(&self, command: Command) -> Result<(), SubmitError> {

@@ -80,3 +80,8 @@ const short = (change) => ({ ...change, service: brief(change.service, Date.pars
 
 /** Reads changes, and keeps what the page shows of them. */
 export const readChanges = (params, signal) => many("api/changes", params, "changes", short, signal);
+
+/** A short list of changes, with links to the instances. */
+export const log = (changes) => h("ol.log", changes.map((change) => h("li", { key: change.revision }, moment(change.timestamp),
+  h("span", h("a", { href: to("instance", { id: change.service.id }), title: change.service.id }, `${change.service.name} at ${address(change.service.url)}`), ` ${happened(change)}`,
+    h("small", [change.why, change.principal && `by ${change.principal}`].filter(Boolean).join(", "))))));
