@@ -60,6 +60,10 @@ fn one_run_makes_the_registry_match_a_directory() {
     let (code, out, err) = ask("sync files team/infra --once");
     assert!(code != Some(0) && out.is_empty() && err.contains("--source"), "{out}{err}");
 
+    write("infra/db.yaml", "name: db");
+    assert_eq!(apply(""), "");
+    fs::remove_file(temporary.path().join("infra/db.yaml")).expect("the file is there");
+
     write("infra/api.json", &api("/missing"));
     assert_eq!(apply(""), "change static:infra:api, remove static:infra:db");
     wait_until("the new check fails", || ask("discover --status error").1.contains("static:infra:api"));

@@ -26,6 +26,9 @@ const DRAINED_TOGETHER: usize = 256;
 /// How many services an answer names.
 const NAMED_MAX: usize = 100;
 
+/// After so many refusals, the guard sees a match that this node's index does not, such as an address in another spelling.
+const REFUSALS_MAX: u32 = 3;
+
 const SWEEP_PAUSE: Duration = Duration::from_millis(10);
 
 /// The registered instances that a filter matches.
@@ -58,6 +61,7 @@ impl Node {
         force: bool,
     ) -> Result<bool, Error> {
         by.check_service(filter.name.as_ref())?;
+        let mut refusals = 0;
         loop {
             self.wait_for_latest(by).await?;
             let orders_seen =
@@ -93,7 +97,16 @@ impl Node {
             };
             match given {
                 // Another change came first. The next round names the services that this order would take.
-                Err(Error::Refused(Refusal::ConditionFailed { .. })) => {}
+                Err(Error::Refused(Refusal::ConditionFailed { .. })) if !is_guarded || refusals < REFUSALS_MAX => {
+                    refusals += 1
+                }
+                Err(Error::Refused(Refusal::ConditionFailed { .. })) => {
+                    let services = count_by_service(&found, Instance::serves).await.into_keys().take(NAMED_MAX);
+                    return Err(Error::LastInstances {
+                        instances: found.len(),
+                        services: services.map(str::to_owned).collect(),
+                    });
+                }
                 Ok(changed) => return self.finish_sweeps(by).await.map(|_| changed),
                 Err(error) => return Err(error),
             }

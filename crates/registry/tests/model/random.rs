@@ -246,7 +246,7 @@ pub(crate) fn command(random: &mut Random, revision: Revision, now: ClusterTime,
     };
     let sent = if random.once_in(2) { command.clone() } else { command.clone().by(actor(random)) };
     // Only nodes send the results of checks.
-    if matches!(command, Command::Health { .. }) { command } else { sent }
+    if matches!(command, Command::Health { change: HealthChange::Observe { .. }, .. }) { command } else { sent }
 }
 
 fn principal(random: &mut Random) -> PrincipalId {

@@ -78,6 +78,16 @@ async fn two_drains_at_once_leave_a_service_one_host() {
 }
 
 #[tokio::test]
+async fn drain_of_a_host_in_two_spellings_is_refused_with_the_cause() {
+    let node = Node::start().await;
+    node.register(web("a", "[fd00::7]")).await;
+    let mut on_machine = web("b", "b");
+    on_machine["metadata"] = json!({"rollcall-machine": "fd00:0::7"});
+    node.register(on_machine).await;
+    assert_refused(&node.put("/api/orders/drain", json!({"host": "fd00::7"})).await, 409, "last_instances");
+}
+
+#[tokio::test]
 async fn machine_of_consul_takes_all_instances_at_its_address() {
     let node = Node::start().await;
     let machine = Machine::new(&node, 2);

@@ -135,6 +135,13 @@ impl<'p> Directory<'p> {
         self.files.values().filter_map(|file| file.good.as_ref()).collect()
     }
 
+    /// Whether the file of this name seems to be there still, with an ending that is not read.
+    pub(super) fn has_misnamed(&self, former: &str) -> bool {
+        let is_same = |path: &PathBuf| name(path).split('.').next() == former.split('.').next();
+        self.files.keys().any(|path| ends_with(path, &MISTAKEN_ENDINGS) && is_same(path))
+            && !self.files.keys().any(|path| name(path) == former)
+    }
+
     /// The name of each broken file, with the cause.
     pub(super) fn faults(&self) -> Vec<(String, String)> {
         let fault = |file: &File| file.fault.clone().or_else(|| file.stray.clone());

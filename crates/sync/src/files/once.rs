@@ -47,7 +47,8 @@ impl Files {
     /// Changes nothing if a file is broken, and removes nothing if an entry was refused.
     pub async fn apply(&self, once: &Once, host: &dyn Host) -> Result<(), Error> {
         let source = once.source.clone().unwrap_or_else(|| self.directory_name());
-        let wanted = if once.removes_all { BTreeMap::new() } else { self.entries(&source, host)? };
+        let directory = (!once.removes_all).then(|| Directory::open(&self.path)).transpose()?;
+        let wanted = directory.as_ref().map(|it| self.entries(it, &source, host)).transpose()?.unwrap_or_default();
         let (selectors, mut known) = (vec![format!("{STATIC}={}", Filters::escape(&source))], BTreeMap::new());
         for_each_instance(&self.client, Filters { selectors, ..Filters::default() }, |instance| {
             if instance.id.starts_with(&format!("{}:", origin(&source))) {
@@ -75,6 +76,11 @@ impl Files {
             return Err(last);
         }
         for (id, instance) in known {
+            let file = instance.metadata.get(FILE).and_then(Value::as_str).unwrap_or_default();
+            if directory.as_ref().is_some_and(|directory| directory.has_misnamed(file)) {
+                host.tell(&format!("kept {id}, because {file} is still there with another ending"));
+                continue;
+            }
             if !once.is_dry_run
                 && let Err(error) = self.client.deregister(&id, Some(instance.lease.id)).await
                 && !is_lost(&error)
@@ -94,8 +100,12 @@ impl Files {
     }
 
     /// By id.
-    fn entries(&self, source: &str, host: &dyn Host) -> Result<BTreeMap<String, Entry>, Error> {
-        let directory = Directory::open(&self.path)?;
+    fn entries(
+        &self,
+        directory: &Directory<'_>,
+        source: &str,
+        host: &dyn Host,
+    ) -> Result<BTreeMap<String, Entry>, Error> {
         let (files, mut faults, mut found) = (directory.definitions(), directory.faults(), Snapshot::default());
         let (health, mut entries) = (Health::new(&files, false), BTreeMap::<_, Entry>::new());
         for (file, service) in files.iter().flat_map(|file| file.services.iter().map(move |it| (file, it))) {

@@ -252,7 +252,7 @@ impl Shared {
                 }
                 _ if check.is_unnamed() => (CheckState::NotRun, ""),
                 None if is_on => (CheckState::Unchecked, NO_TARGET),
-                _ => self.result_while_off(),
+                _ => self.result_while_off(check.id()),
             };
             if check.is_changed_by(state, output) || basis != Basis::Answer {
                 self.queue_removal(progress, observe(key, &check, state, output));

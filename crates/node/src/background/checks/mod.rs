@@ -16,6 +16,7 @@ mod share;
 mod source;
 
 use crate::write::has_finished_upgrade;
+use rollcall_registry::health::checks::SOURCE_CHECK;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -76,7 +77,7 @@ impl Node {
         let by_nodes = checks.iter_mut().filter(|check| check.definition.is_run_by_nodes());
         let is_off = || !self.cluster_checks().enabled || !allows_checks(self.read(by, |view| view.checks()));
         for check in by_nodes.filter(|_| is_off()) {
-            let (state, output) = self.running(by).checker.0.result_while_off();
+            let (state, output) = self.running(by).checker.0.result_while_off(&check.definition.id);
             (check.first, check.output) = (state, output.into());
         }
     }
@@ -193,7 +194,11 @@ impl Shared {
     }
 
     /// The state and the output of a named check while checks are off.
-    fn result_while_off(&self) -> (CheckState, &'static str) {
+    fn result_while_off(&self, id: &str) -> (CheckState, &'static str) {
+        // A source keeps its check across registrations only while that passes.
+        if id == SOURCE_CHECK {
+            return (CheckState::Passing, "");
+        }
         // The previous release has no state that does not count, so this begins with the end of the upgrade.
         let state = if has_finished_upgrade(&self.replica) { CheckState::NotRun } else { CheckState::Unchecked };
         (state, "the nodes do not run this check: checks are off for the nodes or the tenant")

@@ -187,7 +187,8 @@ None => (by.machine(), LifetimeChoice::LeaseOrChecks, by.address.to_string()),
         }
         let (_, id) = instance.key();
         let revision = self.node.change_health(by, Subject::Instance(id.clone()), change).await?;
-        if instance.reported_status == Status::Active || instance.rare.health().lifetime != LifetimeChoice::LeaseOrChecks {
+        let is_first = matches!(instance.rare.health().lifetime, LifetimeChoice::LeaseOrChecks | LifetimeChoice::Undecided);
+        if instance.reported_status == Status::Active || !is_first {
             return Ok(revision);
         }
         // The first check replaces the one that stood for the lease, so no report could end that one's status.
