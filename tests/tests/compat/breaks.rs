@@ -105,7 +105,7 @@ pub(crate) fn with_todays_health(expected: &Value) -> Value {
             Value::Object(members) => {
                 let is = |name: &str, wanted: Value| members.get(name) == Some(&wanted);
                 let renews = members.get("health_check").is_some_and(|check| check["renews"] == true);
-                let stays_longer = renews && is("reap_after_ms", json!(0));
+                let stays_longer = renews && is("reap_after_ms", json!(0)) && !is("status", json!("offline"));
                 let is_hidden = has_checks_off && members.contains_key("checks") && is("status", json!("error"));
                 let is_unchecked = has_checks_off && is("state", json!("unchecked"));
                 if stays_longer || is_hidden || is("ttl_ms", json!(2_592_000_000_u32)) {
