@@ -5,7 +5,7 @@ use axum::extract::{Request, State};
 use axum::http::Uri;
 use axum::response::Response;
 use rollcall_node::{Error, ReadPoint};
-use rollcall_registry::{ClientOrder, Condition, HealthChange, Order, Refusal, Revision, Subject, OrderTerms};
+use rollcall_registry::{ClientOrder, Condition, HealthChange, Order, OrderTerms, Refusal, Revision, Subject};
 
 use super::agent::{self, ATTEMPTS_MAX};
 use super::caller::ConsulCaller;
@@ -141,8 +141,9 @@ pub(super) async fn set_maintenance(
     maintenance: Maintenance,
 ) -> Result<Response, Failure> {
     let (_, instance) = consul.find_service(by, id).await?.ok_or_else(|| agent::unknown("service", id))?.key();
-    let maintenance =
-        consul.node.read(by, |view| with_first_reason(maintenance, view.orders_for(&instance).get(&OrderTerms::OF_CLIENT)));
+    let maintenance = consul
+        .node
+        .read(by, |view| with_first_reason(maintenance, view.orders_for(&instance).get(&OrderTerms::OF_CLIENT)));
     match consul.node.set_own_maintenance(by, &instance, maintenance).await {
         Err(Error::Refused(Refusal::NotRegistered)) => Err(agent::unknown("service", id)),
         revision => Ok(done(revision?)),

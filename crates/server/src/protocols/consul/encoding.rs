@@ -127,7 +127,8 @@ impl ListEncoding<'_> {
         let with_active = self.stopping_beside_active(&found).await;
         for view in &found {
             let service = ServiceView::new(&view.instance).map(|service| {
-                let is_needless = view.instance.is_serving_its_pause() && with_active.contains(service.registration.name);
+                let is_needless =
+                    view.instance.is_serving_its_pause() && with_active.contains(service.registration.name);
                 if is_needless { service.out_of_service() } else { service }
             });
             if let Some(service) = service.and_then(|service| self.selected(service)) {
@@ -153,7 +154,8 @@ impl ListEncoding<'_> {
                 break;
             }
             let name = instance.registration().name;
-            if instance.status() == Status::Active && without_active.contains(name) && self.shown(instance).is_some() {
+            if instance.status() == Status::Active && without_active.contains(name) && self.shown(instance).is_some()
+            {
                 with_active.extend(without_active.take(name));
             }
             pause().await;

@@ -5,7 +5,7 @@
 use std::net::IpAddr;
 
 pub(crate) use rollcall_node::hosts::{HOST, MACHINE};
-use rollcall_registry::{KeySource, Lookup, RegistrationView, OrderTerms};
+use rollcall_registry::{KeySource, Lookup, OrderTerms, RegistrationView};
 
 use super::agent::SERVICE_CHECK;
 use super::document::{CheckStatus, Names};

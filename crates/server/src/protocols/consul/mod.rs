@@ -38,7 +38,7 @@ mod store;
 mod unnamed_checks;
 mod view;
 
-use rollcall_registry::{REAP_AFTER_MS};
+use rollcall_registry::REAP_AFTER_MS;
 use std::sync::Arc;
 
 use axum::extract::FromRef;

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use rollcall_node::{Address, Host};
 use rollcall_registry::ids::check_name;
 use rollcall_registry::registration::{Capability, Extras};
-use rollcall_registry::{InstanceId, Metadata, MetadataValue, Registration, ServiceName, TenantId, LONG_TTL_MS};
+use rollcall_registry::{InstanceId, LONG_TTL_MS, Metadata, MetadataValue, Registration, ServiceName, TenantId};
 use serde_json::{Map, Value, json};
 
 use super::body::{Members, has_value, text, with_known_names};

@@ -10,8 +10,8 @@ use axum::extract::Request;
 use axum::http::{Uri, header};
 use bytes::Bytes;
 use futures_util::TryStreamExt;
-use rollcall_registry::health::checks::{CHECK_TEXT_BYTES_MAX, OUTPUT_BYTES_MAX};
 use rollcall_registry::health::REASON_BYTES_MAX;
+use rollcall_registry::health::checks::{CHECK_TEXT_BYTES_MAX, OUTPUT_BYTES_MAX};
 use serde::Deserializer;
 use serde::de::Visitor;
 

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use rollcall_api::copy_keys;
 use rollcall_node::checks::Probe;
-use rollcall_registry::{CheckSource, CheckState, Instance, Order, RegistrationView, Status, OrderScope, OrderTerms};
+use rollcall_registry::{CheckSource, CheckState, Instance, Order, OrderScope, OrderTerms, RegistrationView, Status};
 
 use super::agent::SERVICE_CHECK;
 use super::document::{CheckKind, CheckStatus, Document};
@@ -114,7 +114,10 @@ pub(super) fn checks(
     let id = document.map_or(registration.id, |document| &document.id);
     let mut checks = document.map(|document| unnamed_checks::shown(instance, &document.checks)).unwrap_or_default();
     checks.extend(
-        instance.rare.named_checks().iter()
+        instance
+            .rare
+            .named_checks()
+            .iter()
             .map(|it| Check { id: check_id(it, registration.id).into_owned(), ..Check::named(it) }),
     );
     // The lease and the native API have no checks of their own here, so the first one shows what the others do not.

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use rollcall_node::{Error, Host, NewRegistration, Report, View};
 use rollcall_registry::{
-    Condition, HealthChange, Instance, InstanceId, LifetimeChoice, NewCheck, Refusal, RegisteredChecks, RegisteredStatus,
-    Revision, Status, Subject,
+    Condition, HealthChange, Instance, InstanceId, LifetimeChoice, NewCheck, Refusal, RegisteredChecks,
+    RegisteredStatus, Revision, Status, Subject,
 };
 
 use super::agent::{self, ATTEMPTS_MAX, Kinship, MACHINE_SERVICES_MAX};
@@ -74,7 +74,7 @@ impl Consul {
         let (machine, lifetime, place) = match &service.document.node {
             Some(node) => (node.machine(), LifetimeChoice::Checks, node.name.clone()),
             None if self.rules.ttl_ms.is_none() => (by.machine(), LifetimeChoice::Undecided, by.address.to_string()),
-None => (by.machine(), LifetimeChoice::LeaseOrChecks, by.address.to_string()),
+            None => (by.machine(), LifetimeChoice::LeaseOrChecks, by.address.to_string()),
         };
         let id = service.id();
         let ids = [
@@ -151,7 +151,8 @@ None => (by.machine(), LifetimeChoice::LeaseOrChecks, by.address.to_string()),
             let is_own = |it: ServiceView<'_>| it.machine() == Some(by.address) && it.host == *host;
             let own = found.instances.iter().filter(|known| ServiceView::new(known).is_some_and(is_own));
             let machine = view.machine(&by.machine()).map(|it| (Subject::Machine(by.machine()), it.checks()));
-            let mut holders = own.map(|known| (Subject::Instance(known.key().1), known.rare.named_checks())).chain(machine);
+            let mut holders =
+                own.map(|known| (Subject::Instance(known.key().1), known.rare.named_checks())).chain(machine);
             let (subject, known) =
                 holders.find_map(|(subject, checks)| Some((subject, checks.iter().find(|it| it.id() == &*id)?)))?;
             if !known.definition.is_elsewhere_than(&new.definition) {
@@ -187,7 +188,8 @@ None => (by.machine(), LifetimeChoice::LeaseOrChecks, by.address.to_string()),
         }
         let (_, id) = instance.key();
         let revision = self.node.change_health(by, Subject::Instance(id.clone()), change).await?;
-        let is_first = matches!(instance.rare.health().lifetime, LifetimeChoice::LeaseOrChecks | LifetimeChoice::Undecided);
+        let is_first =
+            matches!(instance.rare.health().lifetime, LifetimeChoice::LeaseOrChecks | LifetimeChoice::Undecided);
         if instance.reported_status == Status::Active || !is_first {
             return Ok(revision);
         }

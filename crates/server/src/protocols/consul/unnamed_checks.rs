@@ -4,7 +4,9 @@
 use rollcall_api::{CheckType, HealthCheck};
 use rollcall_node::checks::{Probe, ProbeHeaders};
 use rollcall_node::{Address, NewRegistration};
-use rollcall_registry::{CheckState, Condition, Instance, LifetimeChoice, NewCheck, RegisteredChecks, RegisteredStatus, Status};
+use rollcall_registry::{
+    CheckState, Condition, Instance, LifetimeChoice, NewCheck, RegisteredChecks, RegisteredStatus, Status,
+};
 
 use super::checks::{GivenCheck, Source, for_registry};
 use super::document::{CheckDocument, CheckKind, CheckStatus, Document};
@@ -99,6 +101,7 @@ fn has_first_lease(instance: &Instance) -> bool {
 /// nothing.
 fn lacks_first_check(instance: &Instance) -> bool {
     let first_lease_end_ms = instance.registered_at.0 + u64::from(instance.registration().ttl_ms);
-    let began_early = |check: &rollcall_registry::Check| check.state.is_obstacle() && check.since.0 < first_lease_end_ms;
+    let began_early =
+        |check: &rollcall_registry::Check| check.state.is_obstacle() && check.since.0 < first_lease_end_ms;
     has_first_lease(instance) && instance.rare.checks().unnamed().is_some_and(began_early)
 }

@@ -80,7 +80,8 @@ impl<'a> ServiceView<'a> {
 
     /// The view of a stopping instance that callers no longer need.
     pub(super) fn out_of_service(mut self) -> Self {
-        (self.checks[0].status, self.checks[0].output) = (CheckStatus::Critical, "its program is stopping".to_owned());
+        (self.checks[0].status, self.checks[0].output) =
+            (CheckStatus::Critical, "its program is stopping".to_owned());
         self
     }
 
@@ -224,8 +225,8 @@ fn scalar(value: MetadataValue<'_>) -> Option<&str> {
 mod tests {
     use rollcall_registry::registration::Extras;
     use rollcall_registry::{
-        LeaseId, Check, Checks, Metadata, Presence, RareFields, Registration, Revision, ServiceName, Status, TenantId,
-        Verdict, WallTime,
+        Check, Checks, LeaseId, Metadata, Presence, RareFields, Registration, Revision, ServiceName, Status,
+        TenantId, Verdict, WallTime,
     };
 
     use super::super::document::{CheckDocument, CheckKind};
@@ -327,10 +328,10 @@ mod tests {
         let mut instance = instance(Some(document(vec![check("http", CheckKind::Http)])));
         assert_eq!(statuses(&instance), [("http".to_owned(), "critical")], "nobody has checked it yet");
         for (since, status) in [(9_999, "critical"), (10_000, "passing")] {
- instance.rare = with_result(Verdict::NoAddress, since);
+            instance.rare = with_result(Verdict::NoAddress, since);
             assert_eq!(statuses(&instance), [("http".to_owned(), status)], "no check has run since {since} ms");
         }
-        
+
         (instance.rare, instance.revision) = (with_result(Verdict::Healthy, 0), Revision(8));
         assert_eq!(statuses(&instance), [("http".to_owned(), "passing")]);
         instance.presence = Presence::Lapsed;

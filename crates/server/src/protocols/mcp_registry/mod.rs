@@ -18,7 +18,7 @@ use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use futures_util::future::join_all;
 use rollcall_node::{Caller, CatalogSource, Load, Node, ReadPoint, pause};
-use rollcall_registry::{ClusterTime, Condition, Filter, Instance, Registration, Status, REAP_AFTER_MS};
+use rollcall_registry::{ClusterTime, Condition, Filter, Instance, REAP_AFTER_MS, Registration, Status};
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -7,7 +7,7 @@ use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use rollcall_api::{self as api, ChangeMinutesResponse, History, Problem};
 use rollcall_node::{ChangeMinute, ListedChange, Node, ReadPoint, make_room, pause, rfc3339, to_api_phase};
-use rollcall_registry::{PrincipalId, Phase};
+use rollcall_registry::{Phase, PrincipalId};
 use serde_json::value::RawValue;
 
 use super::{Native, params};
@@ -19,8 +19,17 @@ use crate::render::{Rendering, object_bytes, page_bytes};
 const PAGE_BYTES_MAX: usize = 16 << 20;
 
 /// The members of a service object that follow from the time or from the change itself.
-const UNCOMPARED: [&str; 9] =
-    ["status_since", "status_since_or_earlier", "phase", "phase_ends_at", "lease", "revision", "registered_at", "heartbeat", "removed_at"];
+const UNCOMPARED: [&str; 9] = [
+    "status_since",
+    "status_since_or_earlier",
+    "phase",
+    "phase_ends_at",
+    "lease",
+    "revision",
+    "registered_at",
+    "heartbeat",
+    "removed_at",
+];
 
 /// List the latest changes
 ///

@@ -9,7 +9,10 @@ use rollcall_check::NamedCheck;
 use rollcall_node::{Error, NewRegistration, Node};
 use rollcall_registry::health::checks::CHECK_ID_BYTES_MAX;
 use rollcall_registry::ids::check_name;
-use rollcall_registry::{CheckDefinition, CheckSecret, CheckSource, CheckState, HealthChange, InstanceId, NewCheck, Refusal, Registered, RegisteredChecks, Revision, Subject, LifetimeChoice};
+use rollcall_registry::{
+    CheckDefinition, CheckSecret, CheckSource, CheckState, HealthChange, InstanceId, LifetimeChoice, NewCheck,
+    Refusal, Registered, RegisteredChecks, Revision, Subject,
+};
 
 use super::{params, services};
 use crate::http::{Failure, Faults, Path, PathParam, RequestCaller, WriteRefusals, parse_body, set_revision_header};

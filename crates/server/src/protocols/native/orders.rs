@@ -7,7 +7,7 @@ use rollcall_api::{OrderList, OrderOutcome, OrderRequest, OrdersEntry, Problem, 
 use rollcall_node::{Node, ReadPoint, to_api_orders, to_api_status};
 use rollcall_registry::health::REASON_BYTES_MAX;
 use rollcall_registry::ids::check_name;
-use rollcall_registry::{InstanceId, OrderKind, Orders, SettingChange, SettingOutcome, OrderTerms};
+use rollcall_registry::{InstanceId, OrderKind, OrderTerms, Orders, SettingChange, SettingOutcome};
 use serde_json::Value;
 
 use super::{filter_orders, params};

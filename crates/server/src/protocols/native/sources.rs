@@ -9,7 +9,7 @@ use rollcall_api::json::TreeSize;
 use rollcall_api::{Problem, Registered, Registration};
 use rollcall_check::{NamedCheck, ProbeHeaders, take_credentials};
 use rollcall_node::NewRegistration;
-use rollcall_registry::{RegisteredStatus, REAP_AFTER_MS};
+use rollcall_registry::{REAP_AFTER_MS, RegisteredStatus};
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 

@@ -16,7 +16,10 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use rollcall_api::Problem;
 use rollcall_node::{AnswerKey, Error, Load, NewRegistration, Node, Report};
-use rollcall_registry::{Condition, Filter, Instance, InstanceView, LeaseId, Refusal, Revision, Sort, LONG_TTL_MS, LifetimeChoice, RegisteredChecks};
+use rollcall_registry::{
+    Condition, Filter, Instance, InstanceView, LONG_TTL_MS, LeaseId, LifetimeChoice, Refusal, RegisteredChecks,
+    Revision, Sort,
+};
 use serde::Serialize;
 use serde_json::json;
 use utoipa::ToSchema;
