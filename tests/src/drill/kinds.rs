@@ -223,7 +223,7 @@ impl Agent {
 
     async fn renews(self) {
         let check = json!({"path": "/health", "interval_ms": CHECK_INTERVAL_MS, "timeout_ms": CHECK_TIMEOUT_MS, "renews": true});
-        let body = json!({"url": self.url(), "ttl_ms": TTL_MS, "health_check": check});
+        let body = json!({"url": self.url(), "ttl_ms": TTL_MS, "reap_after_ms": 0, "health_check": check});
         self.leave_to_checks(self.registration("/api/services/register", body)).await;
     }
 

@@ -106,7 +106,8 @@ fn register(api: &Api, key: Key, url: &str) -> RequestBuilder {
     } else {
         // The kernel answers a check by TCP, however busy the tasks of this process are.
         let check = json!({"type": "tcp", "interval_ms": 1_000, "renews": true});
-        let server = json!({"id": id, "name": "i", "url": url, "ttl_ms": TTL_S * 1_000, "health_check": check});
+        let server = json!({"id": id, "name": "i", "url": url, "ttl_ms": TTL_S * 1_000, "reap_after_ms": 0,
+            "health_check": check});
         api.request(Method::POST, "/api/services/register").json(&server)
     }
 }

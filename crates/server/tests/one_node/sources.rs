@@ -28,6 +28,8 @@ pub(crate) struct Content {
     /// The answer to every request, as a proxy gives it.
     failure: Option<StatusCode>,
     methods: Vec<String>,
+    /// The pages by cursor. A reader's pages belong together, even if another reader reverses the tools meanwhile.
+    pages: Vec<Value>,
 }
 
 impl Content {
@@ -43,11 +45,17 @@ impl Content {
                 json!({"protocolVersion": "2025-06-18", "capabilities": {"tools": {}},
                     "serverInfo": {"name": "Back Office", "version": "2.0.0"}})
             }
-            (_, "/mcp", "tools/list") => {
-                let start: usize = request["params"]["cursor"].as_str().unwrap_or("0").parse().expect("a cursor");
-                let end = self.tools.len().min(start + PAGE_TOOLS);
-                json!({"tools": self.tools[start..end], "nextCursor": (end < self.tools.len()).then(|| end.to_string())})
-            }
+            (_, "/mcp", "tools/list") => match request["params"]["cursor"].as_str() {
+                Some(cursor) => self.pages[cursor.parse::<usize>().expect("a cursor")].clone(),
+                None => {
+                    let mut next = None;
+                    for tools in self.tools.chunks(PAGE_TOOLS).skip(1).rev() {
+                        self.pages.push(json!({"tools": tools, "nextCursor": next}));
+                        next = Some((self.pages.len() - 1).to_string());
+                    }
+                    json!({"tools": self.tools[..self.tools.len().min(PAGE_TOOLS)], "nextCursor": next})
+                }
+            },
             (_, "/mcp", _) => return StatusCode::ACCEPTED.into_response(),
             _ => return StatusCode::NOT_FOUND.into_response(),
         };
