@@ -144,7 +144,6 @@ pub(crate) async fn assert_unchanged(api: &Api, expected: &Value, cluster: &str)
         }
         let name = format!("{} of {}", request["path"], request["tenant"]);
         if !found.is_empty() && has_new_verdict(api, cluster, &request["tenant"]).await {
-            eprintln!("{name} is not compared, because a check of its tenant has run meanwhile");
             continue;
         }
         differences.extend(found.into_iter().map(|difference| format!("{name}: {difference}")));
